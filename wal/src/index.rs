@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use crate::format::metadata::{
-    FORMAT, IdAllocator, MetadataKey, StreamHead, encode_members, encode_tally,
+    FORMAT, IdAllocator, MetadataKey, StreamHead, encode_counter, encode_members,
 };
 use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
@@ -47,14 +47,14 @@ pub(crate) struct StreamState {
     /// Records below this sequence number are deleted.
     pub(crate) trimmed: u64,
     /// The value of `trimmed` when its files were last reclaimed.
-    pub(crate) given_back: u64,
+    pub(crate) reclaimed: u64,
     /// Whether its definition is on disk.
     pub(crate) defined: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct WalIndex {
-    pub(crate) clock: IdAllocator,
+    pub(crate) next_ids: IdAllocator,
     /// Boxed, because ascending keys leave half of a map's slots empty.
     pub(crate) queues: BTreeMap<u32, Box<QueueState>>,
     pub(crate) streams: BTreeMap<u32, StreamState>,
@@ -71,7 +71,7 @@ pub(crate) struct WalIndex {
     pub(crate) dirty: BTreeSet<u32>,
     /// Whether any queue has had an age limit since the WAL was opened.
     pub(crate) has_age_limits: bool,
-    pub(crate) tallies: PersistentCounters,
+    pub(crate) counters: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,
     /// Bytes that cursors have passed since the WAL was opened. It decides when to trim.
@@ -79,7 +79,7 @@ pub(crate) struct WalIndex {
     /// Trims written since the WAL was opened. A change means that there may be files to reclaim.
     pub(crate) trims_done: u64,
     /// Corruption that readers found and that has not been reported yet.
-    pub(crate) missed: Vec<Corruption>,
+    pub(crate) unreported_corruptions: Vec<Corruption>,
     /// Streams without queues, whose files are to be reclaimed.
     pub(crate) discarded: Vec<u32>,
 }
@@ -101,8 +101,8 @@ impl WalIndex {
 
     /// Creates a queue that starts at the current end of the WAL.
     pub(crate) fn create_queue(&mut self, name: &str, limits: QueueLimits) -> u32 {
-        let id = self.clock.queue;
-        self.clock.queue += 1;
+        let id = self.next_ids.queue;
+        self.next_ids.queue += 1;
         let mut state = QueueState::new(name, self.visible);
         state.limits = limits;
         self.has_age_limits |= limits.age.is_some();
@@ -132,8 +132,9 @@ impl WalIndex {
         if let Some(id) = self.sets.get(members) {
             return *id;
         }
-        let id = self.clock.stream;
-        self.clock.stream += 1;
+
+        let id = self.next_ids.stream;
+        self.next_ids.stream += 1;
         self.add_stream(
             id,
             StreamState {
@@ -151,20 +152,22 @@ impl WalIndex {
         self.names.remove(&state.name);
         self.dirty.remove(&id);
         self.tails_bytes -= state.tail.turn_off();
-        if !state.reader {
+        if !state.has_reader {
             state.wake.notify_one();
         }
+
         let mut orphans = Vec::new();
-        for stream in state.below.keys() {
+        for stream in state.cursors.keys() {
             let Some(entry) = self.streams.get_mut(stream) else {
                 continue;
             };
-            let old = entry.members.clone();
+            let previous_members = entry.members.clone();
             entry.members.retain(|member| *member != id);
             let members = entry.members.clone();
-            if self.sets.get(&old) == Some(stream) {
-                self.sets.remove(&old);
+            if self.sets.get(&previous_members) == Some(stream) {
+                self.sets.remove(&previous_members);
             }
+
             if members.is_empty() {
                 self.streams.remove(stream);
                 orphans.push(*stream);
@@ -178,9 +181,9 @@ impl WalIndex {
     /// A queue's pending data.
     pub(crate) fn pending(&self, queue: &QueueState) -> Counts {
         let mut pending = Counts::default();
-        for (id, place) in queue.below.iter() {
+        for (id, cursor) in queue.cursors.iter() {
             if let Some(stream) = self.streams.get(id) {
-                pending += stream.head.total - place.below;
+                pending += stream.head.total - cursor.below;
             }
         }
         pending - queue.window.above()
@@ -188,7 +191,7 @@ impl WalIndex {
 
     /// The queue that shares this queue's budget.
     pub(crate) fn stream_sibling(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
-        let id = queue.beside?;
+        let id = queue.sibling?;
         Some((id, self.queue(id)?))
     }
 
@@ -226,8 +229,8 @@ impl WalIndex {
             .iter()
             .filter_map(|member| self.queues.get(member));
         let slowest = members
-            .filter_map(|queue| queue.below.get(&id))
-            .map(|place| place.below.bytes);
+            .filter_map(|queue| queue.cursors.get(&id))
+            .map(|cursor| cursor.below.bytes);
         stream
             .head
             .total
@@ -253,11 +256,11 @@ impl WalIndex {
 
     /// The metadata entries that persist the progress of these queues, including a group's
     /// additions.
-    pub(crate) fn progress_notes(
+    pub(crate) fn encode_progress(
         &self,
         ids: &BTreeSet<u32>,
         added: &BTreeMap<u32, Counts>,
-        notes: &mut Vec<(MetadataKey, Vec<u8>)>,
+        metadata: &mut Vec<(MetadataKey, Vec<u8>)>,
     ) {
         for id in ids {
             let Some(queue) = self.queues.get(id) else {
@@ -265,49 +268,51 @@ impl WalIndex {
             };
             let mut progress = queue.progress();
             progress.ledger.accepted += added.get(id).map_or(0, |counts| counts.items);
-            notes.push((MetadataKey::Progress(*id), progress.encode()));
+            metadata.push((MetadataKey::Progress(*id), progress.encode()));
         }
     }
 
     /// The progress of the queues that have acknowledgements above their cursors, including those.
     /// It takes time proportional to the windows, so it is written only at shutdown.
-    pub(crate) fn closing_notes(&self, notes: &mut Vec<(MetadataKey, Vec<u8>)>) {
+    pub(crate) fn encode_final_progress(&self, metadata: &mut Vec<(MetadataKey, Vec<u8>)>) {
         for (id, queue) in &self.queues {
             let mut progress = queue.progress();
             progress.acked = queue.acked_ranges();
             if !progress.acked.is_empty() {
-                notes.retain(|(key, _)| *key != MetadataKey::Progress(*id));
-                notes.push((MetadataKey::Progress(*id), progress.encode()));
+                metadata.retain(|(key, _)| *key != MetadataKey::Progress(*id));
+                metadata.push((MetadataKey::Progress(*id), progress.encode()));
             }
         }
     }
 
     /// The metadata entries that define a stream and its last record.
-    pub(crate) fn stream_notes(
+    pub(crate) fn encode_stream(
         &self,
         id: u32,
         head: StreamHead,
-        notes: &mut Vec<(MetadataKey, Vec<u8>)>,
+        metadata: &mut Vec<(MetadataKey, Vec<u8>)>,
     ) {
         if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {
-            notes.push((MetadataKey::Stream(id), encode_members(&stream.members)));
+            metadata.push((MetadataKey::Stream(id), encode_members(&stream.members)));
         }
-        notes.push((MetadataKey::Head(id), head.encode()));
+        metadata.push((MetadataKey::Head(id), head.encode()));
     }
 
     /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
     /// but never in commits.
-    pub(crate) fn all_notes(&self) -> impl Iterator<Item = (MetadataKey, Vec<u8>)> {
+    pub(crate) fn encode_metadata(&self) -> impl Iterator<Item = (MetadataKey, Vec<u8>)> {
         let global = [
             (MetadataKey::Format, FORMAT.to_le_bytes().to_vec()),
-            (MetadataKey::Clock, self.clock.encode()),
+            (MetadataKey::Clock, self.next_ids.encode()),
         ];
+
         let queues = self.queues.iter().flat_map(|(id, queue)| {
             [
                 (MetadataKey::Queue(*id), queue.name.as_bytes().to_vec()),
                 (MetadataKey::Progress(*id), queue.progress().encode()),
             ]
         });
+
         let streams = self.streams.iter().filter(|(_, stream)| stream.defined);
         let streams = streams.flat_map(|(id, stream)| {
             [
@@ -315,15 +320,16 @@ impl WalIndex {
                 (MetadataKey::Head(*id), stream.head.encode()),
             ]
         });
-        let tallies = self
-            .tallies
-            .all()
-            .map(|(number, name, count)| (MetadataKey::Tally(number), encode_tally(name, count)));
+
+        let counters = self.counters.all().map(|(number, name, count)| {
+            (MetadataKey::Counter(number), encode_counter(name, count))
+        });
+
         global
             .into_iter()
             .chain(queues)
             .chain(streams)
-            .chain(tallies)
+            .chain(counters)
     }
 
     /// The ranges that all queues of a stream have acknowledged, as the stream and the sequences
@@ -347,13 +353,14 @@ impl WalIndex {
     /// Builds the index from the metadata on disk.
     pub(crate) fn load(loaded: LoadedMetadata) -> Self {
         let mut index = Self {
-            clock: loaded.clock,
-            visible: loaded.clock.sequence,
+            next_ids: loaded.next_ids,
+            visible: loaded.next_ids.sequence,
             discarded: loaded.discarded,
             ..Self::default()
         };
-        for (number, (name, count)) in &loaded.tallies {
-            index.tallies.restore(*number, name, *count);
+
+        for (number, (name, count)) in &loaded.counters {
+            index.counters.restore(*number, name, *count);
         }
         for (id, (name, _)) in &loaded.queues {
             index.add_queue(*id, QueueState::new(name, index.visible));
@@ -366,96 +373,107 @@ impl WalIndex {
                 queue.restore(progress);
             }
         }
-        index.level();
+
+        index.clamp_cursors();
         index
     }
 
     /// Clamps queue positions that lie beyond the end of their stream. That happens only when
     /// corruption leaves the stream's metadata older than the queue's.
-    fn level(&mut self) {
+    fn clamp_cursors(&mut self) {
         for queue in self.queues.values_mut() {
-            for (id, place) in queue.below.iter_mut() {
+            for (id, cursor) in queue.cursors.iter_mut() {
                 let Some(stream) = self.streams.get(id) else {
                     continue;
                 };
-                if place.below.records > stream.head.total.records {
-                    (place.below, place.read) = (stream.head.total, stream.head.total);
+                if cursor.below.records > stream.head.total.records {
+                    cursor.below = stream.head.total;
+                    cursor.read = stream.head.total;
                 }
             }
         }
     }
 
     /// Recomputes the accepted counts, after corruption has mixed metadata of different ages.
-    pub(crate) fn balance(&mut self) {
+    pub(crate) fn recompute_accepted(&mut self) {
         let pending: Vec<u64> = self
             .queues
             .values()
             .map(|queue| self.pending(queue).items)
             .collect();
+
         for (queue, pending) in self.queues.values_mut().zip(pending) {
-            let dropped: u64 = queue.kept.dropped.values().sum();
-            let accepted = queue.kept.delivered + dropped + pending;
-            if queue.kept.accepted != accepted {
+            let dropped: u64 = queue.persisted_ledger.dropped.values().sum();
+            let accepted = queue.persisted_ledger.delivered + dropped + pending;
+            if queue.persisted_ledger.accepted != accepted {
                 tracing::warn!(
                     queue = &*queue.name,
-                    before = queue.kept.accepted,
+                    before = queue.persisted_ledger.accepted,
                     after = accepted,
                     "the WAL's count of accepted items was corrupt and has been recomputed from \
                      the other counts"
                 );
-                queue.kept.accepted = accepted;
+                queue.persisted_ledger.accepted = accepted;
             }
-            queue.live = queue.kept.clone();
+            queue.live_ledger = queue.persisted_ledger.clone();
         }
     }
 
     /// Merges the state on disk into the index after a failed write. The index is authoritative for
     /// acknowledgements, and the disk for commits and for which queues and streams exist.
     pub(crate) fn reconcile(&mut self, loaded: LoadedMetadata) {
-        let mut returned = Vec::new();
+        let mut restored_queues = Vec::new();
         for (id, (name, progress)) in loaded.queues {
             if let Some(queue) = self.queues.get_mut(&id) {
-                queue.kept.accepted = queue.kept.accepted.max(progress.ledger.accepted);
+                queue.persisted_ledger.accepted = queue
+                    .persisted_ledger
+                    .accepted
+                    .max(progress.ledger.accepted);
                 self.tails_bytes -= queue.tail.turn_off();
             } else {
                 self.add_queue(id, QueueState::new(&name, self.visible));
-                returned.push((id, progress));
+                restored_queues.push((id, progress));
             }
         }
-        let mut old = std::mem::take(&mut self.streams);
+
+        let mut previous_streams = std::mem::take(&mut self.streams);
         self.sets.clear();
         for (id, mut stream) in loaded.streams {
-            if let Some(known) = old.remove(&id) {
-                (stream.trimmed, stream.given_back) = (known.trimmed, known.given_back);
+            if let Some(previous) = previous_streams.remove(&id) {
+                stream.trimmed = previous.trimmed;
+                stream.reclaimed = previous.reclaimed;
                 // Keep the head, so that readers report the records that the disk lost.
-                if known.head.sequence > stream.head.sequence {
-                    stream.head = known.head;
+                if previous.head.sequence > stream.head.sequence {
+                    stream.head = previous.head;
                 }
             }
             self.add_stream(id, stream);
         }
+
         // The disk lost these streams entirely, including their definitions.
-        for (id, stream) in old {
-            if stream.head.sequence >= loaded.clock.sequence {
+        for (id, stream) in previous_streams {
+            if stream.head.sequence >= loaded.next_ids.sequence {
                 let defined = false;
                 self.add_stream(id, StreamState { defined, ..stream });
             }
         }
-        for (id, progress) in returned {
+
+        for (id, progress) in restored_queues {
             if let Some(queue) = self.queues.get_mut(&id) {
                 queue.restore(progress);
             }
         }
         for queue in self.queues.values_mut() {
             queue
-                .below
+                .cursors
                 .retain(|stream| self.streams.contains_key(stream));
         }
+
         self.discarded.extend(loaded.discarded);
         // The disk may have lost the definition of a stream that is still in use.
         self.discarded.retain(|id| !self.streams.contains_key(id));
-        self.clock = self.clock.max(loaded.clock);
-        self.visible = self.clock.sequence;
+        self.next_ids = self.next_ids.max(loaded.next_ids);
+        self.visible = self.next_ids.sequence;
         self.dirty = self.queues.keys().copied().collect();
     }
 }

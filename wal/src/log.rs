@@ -94,31 +94,41 @@ impl Wal {
             store,
             appender,
             index,
-            mark,
-            once,
-            handed,
+            high_watermark,
+            deduplicator,
+            read_watermark,
             recovery,
             lock,
-        } = recovery::open(&options, appender::SegmentAppender::begin)?;
+        } = recovery::open(&options, appender::SegmentAppender::open)?;
         let path = options.path.clone();
         recovery::restrict_access(&path);
+
         let first_sequence = index.visible;
         let (inbox, jobs) = mpsc::channel();
-        let shared = Arc::new(SharedState::new(options, index, store, handed, inbox));
-        let failed = |error: std::io::Error| OpenError::Failed {
+        let shared = Arc::new(SharedState::new(
+            options,
+            index,
+            store,
+            read_watermark,
+            inbox,
+        ));
+        let spawn_error = |error: std::io::Error| OpenError::Failed {
             path: path.clone(),
             reason: format!("cannot start a thread: {error}"),
         };
-        for damage in &recovery.damage {
-            shared.metrics.record_corruption(damage.clone());
+
+        for corruption in &recovery.damage {
+            shared.metrics.record_corruption(corruption.clone());
         }
-        shared.metrics.remember(&once);
-        let writer = WalWriter::new(shared.clone(), jobs, appender, mark, once);
+        shared.metrics.observe_deduplicator(&deduplicator);
+
+        let writer = WalWriter::new(shared.clone(), jobs, appender, high_watermark, deduplicator);
         let writer = std::thread::Builder::new()
             .name("wal-write".to_owned())
             .spawn(move || writer.run())
-            .map_err(failed)?;
-        let cleaner = CleanerThread::start(&shared).map_err(failed)?;
+            .map_err(spawn_error)?;
+        let cleaner = CleanerThread::start(&shared).map_err(spawn_error)?;
+
         let running = Mutex::new(Some(WalThreads {
             writer,
             cleaner,
@@ -162,6 +172,7 @@ impl Wal {
                 limit: NAME_BYTES_MAX,
             });
         }
+
         let shared = &self.inner.shared;
         let existing = shared.index().queue_id(name);
         let id = match existing {
@@ -175,6 +186,7 @@ impl Wal {
                 })??
             }
         };
+
         let mut index = shared.index();
         index.has_age_limits |= limits.age.is_some();
         let Some(queue) = index.queues.get_mut(&id) else {
@@ -183,7 +195,9 @@ impl Wal {
         queue.limits = limits;
         queue.opened = true;
         queue.is_orphaned = false;
-        let (name, wake) = (queue.name.clone(), queue.wake.clone());
+        let name = queue.name.clone();
+        let wake = queue.wake.clone();
+
         Ok(Queue {
             shared: shared.clone(),
             id,
@@ -197,7 +211,8 @@ impl Wal {
     /// is dropped.
     #[must_use]
     pub fn reserve_share(&self, pool: Pool) -> Arc<Pool> {
-        let (pool, mut index) = (Arc::new(pool), self.inner.shared.index());
+        let pool = Arc::new(pool);
+        let mut index = self.inner.shared.index();
         index.reserved_shares.retain(|pool| pool.strong_count() > 0);
         index.reserved_shares.push(Arc::downgrade(&pool));
         pool
@@ -234,7 +249,7 @@ impl Wal {
         index
             .queues
             .values()
-            .map(|queue| stats::of_queue(&index, queue))
+            .map(|queue| stats::collect_queue_stats(&index, queue))
             .collect()
     }
 
@@ -244,9 +259,10 @@ impl Wal {
         const CHUNK: usize = 64;
         let mut next = 0_u32;
         let chunks = std::iter::from_fn(move || {
-            let (index, mut chunk) = (self.inner.shared.index(), Vec::new());
+            let index = self.inner.shared.index();
+            let mut chunk = Vec::new();
             for (id, queue) in index.queues.range(next..).take(CHUNK) {
-                chunk.push(stats::of_queue(&index, queue));
+                chunk.push(stats::collect_queue_stats(&index, queue));
                 next = id + 1;
             }
             (!chunk.is_empty()).then_some(chunk)
@@ -284,8 +300,9 @@ impl Wal {
                 limit: NAME_BYTES_MAX,
             });
         }
+
         let shared = &self.inner.shared;
-        let cell = shared.index().tallies.open(name);
+        let cell = shared.index().counters.open(name);
         let shared = shared.clone();
         Ok(PersistentCounter { cell, shared })
     }
@@ -293,12 +310,12 @@ impl Wal {
     /// All persistent counters.
     pub fn tallies(&self) -> Vec<PersistentCounter> {
         let shared = &self.inner.shared;
-        let cells: Vec<_> = shared.index().tallies.cells().cloned().collect();
-        let tally = |cell| PersistentCounter {
+        let cells: Vec<_> = shared.index().counters.cells().cloned().collect();
+        let counter = |cell| PersistentCounter {
             cell,
             shared: shared.clone(),
         };
-        cells.into_iter().map(tally).collect()
+        cells.into_iter().map(counter).collect()
     }
 
     /// Commits all appends or none. The future completes when they are fsynced or refused. Dropping
@@ -314,10 +331,10 @@ impl Wal {
     pub fn commit_counting(
         &self,
         appends: Vec<Append>,
-        tallies: Vec<(PersistentCounter, u64)>,
+        counters: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<(), CommitError>> + Send + use<> {
-        let submitted = self.submit(None, appends, tallies);
-        async move { answer(submitted).await.map(|_| ()) }
+        let submitted = self.submit(None, appends, counters);
+        async move { await_commit(submitted).await.map(|_| ()) }
     }
 
     /// Like [`Wal::commit_counting`], unless a commit with this key is within
@@ -327,10 +344,10 @@ impl Wal {
         &self,
         key: RequestKey,
         appends: Vec<Append>,
-        tallies: Vec<(PersistentCounter, u64)>,
+        counters: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
         let key = self.remembers_requests().then_some(key);
-        answer(self.submit(key, appends, tallies))
+        await_commit(self.submit(key, appends, counters))
     }
 
     /// Commits with or without a key, and does not copy large payloads. The WAL retains them and
@@ -339,27 +356,27 @@ impl Wal {
         &self,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(PersistentCounter, u64)>,
+        counters: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
         let key = key.filter(|_| self.remembers_requests());
-        answer(self.submit_drafts(UnsequencedRecord::sharing, key, appends, tallies))
+        await_commit(self.submit_with_encoder(UnsequencedRecord::sharing, key, appends, counters))
     }
 
     pub(crate) fn submit(
         &self,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(PersistentCounter, u64)>,
+        counters: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
-        self.submit_drafts(UnsequencedRecord::new, key, appends, tallies)
+        self.submit_with_encoder(UnsequencedRecord::new, key, appends, counters)
     }
 
-    fn submit_drafts(
+    fn submit_with_encoder(
         &self,
-        draft: fn(&Record) -> UnsequencedRecord,
+        encode_record: fn(&Record) -> UnsequencedRecord,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(PersistentCounter, u64)>,
+        counters: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
         let shared = &self.inner.shared;
         let mut bytes: usize = 0;
@@ -384,15 +401,17 @@ impl Wal {
                 limit: COMMIT_BYTES_MAX as u64,
             });
         }
+
         let limit = shared.options.waiting_bytes_max;
         let Some(waiting) = MemoryReservation::acquire(&shared.waiting, bytes, limit) else {
             let reason =
                 format!("{limit} bytes are already waiting to be written; the disk is too slow");
             return Err(CommitError::Unavailable(reason));
         };
+
         let appends = appends
             .into_iter()
-            .map(|append| (append.queues, draft(&append.record)))
+            .map(|append| (append.queues, encode_record(&append.record)))
             .collect();
         let (reply, receiver) = oneshot::channel();
         shared.in_progress.fetch_add(1, Ordering::AcqRel);
@@ -400,7 +419,7 @@ impl Wal {
         // detects.
         let _ = shared.inbox.send(WriterJob::Commit(CommitSubmission {
             appends,
-            tallies,
+            counters,
             key,
             waiting,
             reply,
@@ -454,9 +473,10 @@ impl Wal {
     /// opened.
     pub fn problems(&self) -> Vec<String> {
         let metrics = &self.inner.shared.metrics;
-        let damage = metrics.corruptions().into_iter();
-        let damage = damage.map(|damage| format!("WAL corruption was detected: {damage}"));
-        metrics.health().into_iter().chain(damage).collect()
+        let corruption = metrics.corruptions().into_iter();
+        let corruption =
+            corruption.map(|corruption| format!("WAL corruption was detected: {corruption}"));
+        metrics.health().into_iter().chain(corruption).collect()
     }
 
     /// Statistics for the whole WAL. This calls `stat` on each of its files.
@@ -464,15 +484,18 @@ impl Wal {
         let shared = &self.inner.shared;
         let metrics = &shared.metrics;
         let index = shared.index();
-        let (owed_bytes, tail_bytes) = (index.live_bytes(), index.tails_bytes as u64);
+        let pending_bytes = index.live_bytes();
+        let tail_bytes = index.tails_bytes as u64;
         drop(index);
-        let (store, path) = (shared.store(), &shared.options.path);
-        let memory = |of: fn(&RocksStore) -> u64| store.as_deref().map_or(0, of);
+
+        let store = shared.store();
+        let path = &shared.options.path;
+        let memory = |measure: fn(&RocksStore) -> u64| store.as_deref().map_or(0, measure);
         WalStats {
             disk_bytes: directory_bytes(&recovery::store_path(path))
-                + directory_bytes(&path.join(segment::FOLDER)),
-            owed_bytes,
-            room_bytes: self.room_bytes(owed_bytes),
+                + directory_bytes(&path.join(segment::DIRECTORY)),
+            owed_bytes: pending_bytes,
+            room_bytes: self.room_bytes(pending_bytes),
             memtable_bytes: memory(RocksStore::memtable_bytes)
                 + memory(|store| store.buffer().bytes()),
             table_bytes: memory(RocksStore::table_bytes),
@@ -497,11 +520,11 @@ impl Wal {
     }
 
     /// The smaller of the remaining budget and the usable disk space.
-    fn room_bytes(&self, owed_bytes: u64) -> Option<u64> {
+    fn room_bytes(&self, pending_bytes: u64) -> Option<u64> {
         let options = &self.inner.shared.options;
         let budget = options.budget_bytes;
-        let budget = budget.map(|budget| budget.saturating_sub(owed_bytes));
-        budget.into_iter().chain(disk::room(options)).min()
+        let budget = budget.map(|budget| budget.saturating_sub(pending_bytes));
+        budget.into_iter().chain(disk::usable_bytes(options)).min()
     }
 
     pub(crate) fn shared(&self) -> &SharedState {
@@ -509,7 +532,7 @@ impl Wal {
     }
 
     /// A read of all pending records, in chunks of `bytes`.
-    pub(crate) fn pending_reading(&self, bytes: usize) -> ReadRange {
+    pub(crate) fn pending_range(&self, bytes: usize) -> ReadRange {
         let index = self.inner.shared.index();
         let next = index.queues.values().map(|queue| queue.next);
         ReadRange {
@@ -539,7 +562,7 @@ impl Wal {
     #[cfg(test)]
     pub(crate) fn written_request_keys(&self) -> usize {
         let keys = self.inner.shared.store().unwrap().request_keys().unwrap();
-        keys.iter().map(|(_, note)| note.len() / 16).sum()
+        keys.iter().map(|(_, value)| value.len() / 16).sum()
     }
 
     /// Moves everything to RocksDB's data files.
@@ -585,13 +608,13 @@ impl Wal {
         &self,
         job: impl FnOnce(mpsc::SyncSender<T>) -> WriterJob,
     ) -> Result<T, Error> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, receiver) = mpsc::sync_channel(1);
         self.inner
             .shared
             .inbox
             .send(job(reply))
             .map_err(|_| Error::Closed)?;
-        answer.recv().map_err(|_| Error::Closed)
+        receiver.recv().map_err(|_| Error::Closed)
     }
 }
 
@@ -610,13 +633,15 @@ impl WalInner {
         else {
             return;
         };
+
         drop(cleaner);
         // An error means that the writer has already stopped.
         let _ = self.shared.inbox.send(last_job);
         if writer.join().is_err() {
             tracing::error!("the WAL writer panicked");
         }
-        self.shared.let_go();
+
+        self.shared.close_store();
         drop(lock);
     }
 }
@@ -641,7 +666,7 @@ fn no_queue(name: &str) -> Error {
 }
 
 /// Waits for the outcome of a commit.
-async fn answer(
+async fn await_commit(
     submitted: Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError>,
 ) -> Result<Committed, CommitError> {
     let stopped = || CommitError::Unavailable(Error::Closed.to_string());

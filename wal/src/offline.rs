@@ -170,7 +170,7 @@ struct ReadOnlyWal {
     index: WalIndex,
     replayed: ReplayResult,
     /// The high watermark, if it is readable.
-    marked: Option<WatermarkValue>,
+    watermark: Option<WatermarkValue>,
     /// Acknowledged sequences missing from the end.
     missing: u64,
     format: u32,
@@ -179,123 +179,133 @@ struct ReadOnlyWal {
 }
 
 /// Locks the WAL after checking that it exists, is not in use and has a supported format.
-fn claim(path: &Path) -> Result<DirectoryLock, OfflineError> {
+fn lock_directory(path: &Path) -> Result<DirectoryLock, OfflineError> {
     let store = recovery::store_path(path);
-    if !store.is_dir() && !path.join(segment::FOLDER).is_dir() {
+    if !store.is_dir() && !path.join(segment::DIRECTORY).is_dir() {
         return Err(OfflineError::NoLog {
             path: path.to_owned(),
         });
     }
+
     let locked = || OpenError::Locked {
         path: path.to_owned(),
     };
-    let lock = DirectoryLock::take_quietly(path).map_err(|error| match error {
+    let lock = DirectoryLock::acquire_existing(path).map_err(|error| match error {
         LockError::Taken => OfflineError::Open(locked()),
-        LockError::Failed(error) => failed("cannot lock the WAL", &error),
+        LockError::Failed(error) => io_failure("cannot lock the WAL", &error),
     })?;
     if lock::is_store_held(&store) {
         return Err(locked().into());
     }
+
     version::check(path)?;
     Ok(lock)
 }
 
 impl ReadOnlyWal {
     fn new(path: &Path) -> Result<Self, OfflineError> {
-        let lock = claim(path)?;
-        let damaged = |error: StoreError| OfflineError::Damaged {
+        let lock = lock_directory(path)?;
+        let corruption_error = |error: StoreError| OfflineError::Damaged {
             path: path.to_owned(),
             reason: error.message,
         };
+
         let options = Options::new(path);
-        let mined = salvage::is_mined(&recovery::store_path(path));
-        if mined.map_err(|error| failed("cannot inspect RocksDB's log files", &error))? {
+        let has_false_headers = salvage::has_false_recycled_headers(&recovery::store_path(path));
+        if has_false_headers
+            .map_err(|error| io_failure("cannot inspect RocksDB's log files", &error))?
+        {
             let reason = "a corrupt log file prevents RocksDB from opening the store";
-            return Err(damaged(StoreError::other(reason)));
+            return Err(corruption_error(StoreError::other(reason)));
         }
 
         let store_path = recovery::store_path(path);
         if let Some(truncation) = ManifestWatermark::find_truncation(&store_path) {
-            return Err(damaged(StoreError::other(&truncation.to_string())));
+            return Err(corruption_error(StoreError::other(&truncation.to_string())));
         }
         if let Some((file, _)) = recovery::foreign::find_files(&store_path, "log").first() {
             let reason = format!("{} belongs to another WAL", file.display());
-            return Err(damaged(StoreError::other(&reason)));
+            return Err(corruption_error(StoreError::other(&reason)));
         }
 
-        let store = RocksStore::open_to_read(&store_path, &options).map_err(damaged)?;
-        let refused = |error: StoreError| OpenError::Failed {
+        let store = RocksStore::open_to_read(&store_path, &options).map_err(corruption_error)?;
+        let open_error = |error: StoreError| OpenError::Failed {
             path: path.to_owned(),
             reason: error.message,
         };
-        load::check_format(&store, refused)?;
-        let marked = HighWatermark::peek(&recovery::mark_path(path));
-        let acknowledged = marked.map_or(0, |marked| marked.sequence);
-        let replayed = replay::replay(path, &store, acknowledged).map_err(damaged)?;
-        let notes = store.notes().map_err(damaged)?;
-        let mut loaded = load::parse(notes).map_err(damaged)?;
-        load::compare(&store, acknowledged, &mut loaded).map_err(damaged)?;
-        let missing = (acknowledged + 1).saturating_sub(loaded.clock.sequence);
-        let keys = store.request_keys().map_err(damaged)?;
+        load::check_format(&store, open_error)?;
+
+        let watermark = HighWatermark::peek(&recovery::high_watermark_path(path));
+        let acknowledged = watermark.map_or(0, |watermark| watermark.sequence);
+        let replayed = replay::replay(path, &store, acknowledged).map_err(corruption_error)?;
+        let metadata = store.read_metadata().map_err(corruption_error)?;
+        let mut loaded = load::parse(metadata).map_err(corruption_error)?;
+        load::reconcile_bulk_files(&store, acknowledged, &mut loaded).map_err(corruption_error)?;
+        let missing = (acknowledged + 1).saturating_sub(loaded.next_ids.sequence);
+        let keys = store.request_keys().map_err(corruption_error)?;
+
         Ok(Self {
             path: path.to_owned(),
             format: loaded.format.unwrap_or(FORMAT),
             index: WalIndex::load(loaded),
             // Eight bytes for the time, sixteen for each key.
-            request_keys: keys.iter().map(|(_, note)| note.len() as u64 / 16).sum(),
+            request_keys: keys.iter().map(|(_, value)| value.len() as u64 / 16).sum(),
             store,
             replayed,
-            marked,
+            watermark,
             missing,
             _lock: lock,
         })
     }
 
     fn contents(&mut self) -> Contents {
-        self.learn_ages();
+        self.load_queue_ages();
         let index = &self.index;
         let name = |id: &u32| Some(index.queues.get(id)?.name.to_string());
         let mut queues: Vec<QueueContents> = index
             .queues
             .values()
             .map(|queue| QueueContents {
-                stats: stats::of_queue(index, queue),
+                stats: stats::collect_queue_stats(index, queue),
                 cursor: queue.cursor(),
             })
             .collect();
         queues.sort_by(|a, b| a.stats.name.cmp(&b.stats.name));
+
         let streams = index.streams.iter().map(|(id, stream)| StreamContents {
             id: *id,
             queues: stream.members.iter().filter_map(name).collect(),
             last: stream.head.sequence,
             total: stream.head.total,
-            owed: stream.head.total - self.settled(*id).1,
+            owed: stream.head.total - self.slowest_cursor(*id).1,
         });
-        let mut tallies: Vec<(String, u64)> = index
-            .tallies
+
+        let mut counters: Vec<(String, u64)> = index
+            .counters
             .all()
             .map(|(_, name, count)| (name.to_owned(), count))
             .collect();
-        tallies.sort();
+        counters.sort();
+
         Contents {
             format: self.format,
-            closed: self.marked.is_some_and(|marked| marked.closed),
+            closed: self.watermark.is_some_and(|watermark| watermark.closed),
             disk_bytes: directory_bytes(&self.path),
             queues,
             streams: streams.collect(),
-            tallies,
+            tallies: counters,
             request_keys: self.request_keys,
-            quarantined: quarantine::kept(&self.path),
+            quarantined: quarantine::list_directories(&self.path),
         }
     }
 
     /// Reads the acceptance time of each queue's first record.
-    fn learn_ages(&mut self) {
+    fn load_queue_ages(&mut self) {
         for queue in self.index.queues.values_mut() {
-            for stream in queue.below.keys() {
+            for stream in queue.cursors.keys() {
                 let first = self.store.first(*stream, queue.next).ok().flatten();
-                let first = first.and_then(|(place, value)| {
-                    crate::format::record::StoredRecord::open(place, value).ok()
+                let first = first.and_then(|(key, value)| {
+                    crate::format::record::StoredRecord::open(key, value).ok()
                 });
                 let first = first.map(|stored| stored.accepted_ms);
                 queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
@@ -304,14 +314,14 @@ impl ReadOnlyWal {
     }
 
     /// The sequence up to which all queues of a stream have acknowledged, and the amount below it.
-    fn settled(&self, stream: u32) -> (u64, Counts) {
+    fn slowest_cursor(&self, stream: u32) -> (u64, Counts) {
         let members = self.index.streams.get(&stream).into_iter();
         let members = members.flat_map(|stream| &stream.members);
-        let places = members.filter_map(|member| {
+        let cursors = members.filter_map(|member| {
             let queue = self.index.queues.get(member)?;
-            Some((queue.cursor(), queue.below.get(&stream)?.below))
+            Some((queue.cursor(), queue.cursors.get(&stream)?.below))
         });
-        places
+        cursors
             .min_by_key(|(cursor, below)| (below.records, *cursor))
             .unwrap_or_default()
     }
@@ -334,52 +344,55 @@ pub fn export(
     queue: &str,
     mut visit: impl FnMut(ExportedRecord) -> io::Result<()>,
 ) -> Result<Exported, OfflineError> {
-    let opened = ReadOnlyWal::new(path)?;
-    let none = || OfflineError::NoQueue {
+    let wal = ReadOnlyWal::new(path)?;
+    let no_queue = || OfflineError::NoQueue {
         queue: queue.to_owned(),
     };
-    let id = opened.index.queue_id(queue).ok_or_else(none)?;
-    let state = opened.index.queues.get(&id).ok_or_else(none)?;
-    let mut reading = ReadRange {
-        streams: state.below.keys().copied().collect(),
+    let id = wal.index.queue_id(queue).ok_or_else(no_queue)?;
+    let state = wal.index.queues.get(&id).ok_or_else(no_queue)?;
+
+    let mut range = ReadRange {
+        streams: state.cursors.keys().copied().collect(),
         from: state.next,
-        to: opened.index.visible,
+        to: wal.index.visible,
         bytes: READ_CHUNK_BYTES,
     };
+
     let mut exported = Exported::default();
-    while reading.from < reading.to {
-        let chunk = fetch::merge(&opened.store, &reading, &mut exported.damage);
+    while range.from < range.to {
+        let chunk = fetch::merge(&wal.store, &range, &mut exported.damage);
         let chunk = chunk.map_err(|error| OfflineError::Failed {
             reason: format!("cannot read the WAL: {}", error.message),
         })?;
         for stored in &chunk.records {
             let record = ExportedRecord {
-                sequence: stored.place.sequence,
+                sequence: stored.key.sequence,
                 record: stored.record(),
             };
-            visit(record).map_err(|error| failed("cannot write the exported records", &error))?;
+            visit(record)
+                .map_err(|error| io_failure("cannot write the exported records", &error))?;
             exported.counts += stored.counts;
         }
-        reading.from = chunk.end;
+        range.from = chunk.end;
     }
     Ok(exported)
 }
 
 /// Waits until a commit is durable.
-fn wait(
+fn wait_for_commit(
     submitted: Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError>,
 ) -> Result<Committed, CommitError> {
     let stopped = || CommitError::Unavailable("the WAL is closed".to_owned());
     let reply = submitted?;
     // Block on a separate thread, because the caller's thread may be driving a runtime.
-    let answer = std::thread::scope(|scope| scope.spawn(|| reply.blocking_recv()).join());
-    let answer = answer.map_err(|_| stopped())?;
-    answer.unwrap_or_else(|_| Err(stopped()))
+    let result = std::thread::scope(|scope| scope.spawn(|| reply.blocking_recv()).join());
+    let result = result.map_err(|_| stopped())?;
+    result.unwrap_or_else(|_| Err(stopped()))
 }
 
-fn failed(doing: &str, error: &io::Error) -> OfflineError {
+fn io_failure(action: &str, error: &io::Error) -> OfflineError {
     OfflineError::Failed {
-        reason: format!("{doing}: {error}"),
+        reason: format!("{action}: {error}"),
     }
 }
 

@@ -136,17 +136,18 @@ impl Options {
     pub fn memory_bytes_max(&self) -> u64 {
         let rocksdb = self.rocksdb_bytes() * 7 / 4 + self.segment_bytes() as usize;
         let memtables = self.memtable_bytes + rocksdb + self.group_bytes_max;
-        let reading = 2 * AHEAD_BYTES + self.chunks_bytes;
+        let read_buffers = 2 * AHEAD_BYTES + self.chunks_bytes;
         let requests = if self.request_age.is_zero() {
             0
         } else {
             self.request_keys_max * REQUEST_BYTES
         };
+
         let bytes = memtables
             + TABLE_BYTES
             + self.tails_bytes
             + self.waiting_bytes_max
-            + reading
+            + read_buffers
             + requests;
         bytes as u64
     }
@@ -164,8 +165,9 @@ impl Options {
     /// Scales the settings down for a process that has about `bytes` of memory for data.
     #[must_use]
     pub fn within(mut self, bytes: u64) -> Self {
-        let part = |of: u64| usize::try_from(bytes / of).unwrap_or(usize::MAX);
+        let part = |divisor: u64| usize::try_from(bytes / divisor).unwrap_or(usize::MAX);
         let at_most = |setting: &mut usize, part: usize| *setting = (*setting).min(part);
+
         at_most(&mut self.memtable_bytes, part(4).max(MEMTABLE_BYTES_MIN));
         at_most(&mut self.tails_bytes, part(4));
         at_most(&mut self.tail_bytes, part(16));

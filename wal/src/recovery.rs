@@ -90,9 +90,9 @@ pub(crate) struct RecoveredWal<A> {
     pub(crate) store: RocksStore,
     pub(crate) appender: A,
     pub(crate) index: WalIndex,
-    pub(crate) mark: HighWatermark,
-    pub(crate) once: Deduplicator,
-    pub(crate) handed: ReadWatermark,
+    pub(crate) high_watermark: HighWatermark,
+    pub(crate) deduplicator: Deduplicator,
+    pub(crate) read_watermark: ReadWatermark,
     pub(crate) recovery: Recovery,
     pub(crate) lock: DirectoryLock,
 }
@@ -103,7 +103,7 @@ pub(crate) fn store_path(path: &Path) -> PathBuf {
 }
 
 /// The high watermark file.
-pub(crate) fn mark_path(path: &Path) -> PathBuf {
+pub(crate) fn high_watermark_path(path: &Path) -> PathBuf {
     path.join("mark")
 }
 
@@ -113,164 +113,202 @@ pub(crate) fn open<A>(
     options: &Options,
     resume: fn(&Options, &RocksStore, &ReplayResult) -> Result<A, StoreError>,
 ) -> Result<RecoveredWal<A>, OpenError> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let path = &options.path;
-    let failed = |doing: &'static str| {
+    let io_failure = |action: &'static str| {
         move |error: io::Error| OpenError::Failed {
             path: path.clone(),
-            reason: format!("{doing}: {error}"),
+            reason: format!("{action}: {error}"),
         }
     };
-    create_directory(path).map_err(failed("cannot create the WAL directory"))?;
+
+    create_directory(path).map_err(io_failure("cannot create the WAL directory"))?;
     let lock = DirectoryLock::acquire(path).map_err(|error| match error {
         LockError::Taken => OpenError::Locked { path: path.clone() },
-        LockError::Failed(error) => failed("cannot lock the WAL directory")(error),
+        LockError::Failed(error) => io_failure("cannot lock the WAL directory")(error),
     })?;
     version::check(path)?;
-    let mut mark = HighWatermark::open(&mark_path(path))
-        .map_err(failed("cannot open the high watermark file"))?;
+    let mut high_watermark = HighWatermark::open(&high_watermark_path(path))
+        .map_err(io_failure("cannot open the high watermark file"))?;
+
     let mut recovery = Recovery::default();
     foreign::ensure_id(&store_path(path));
-    foreign::move_files(&store_path(path), "log", &mut recovery.damage).map_err(failed(
+    foreign::move_files(&store_path(path), "log", &mut recovery.damage).map_err(io_failure(
         "cannot move another WAL's log files out of the store",
     ))?;
-    let aside =
-        quarantine::put_aside(path).map_err(failed("cannot hard-link RocksDB's log files"))?;
-    salvage::defuse(&store_path(path), &mut recovery.damage)
-        .map_err(failed("cannot inspect the log files"))?;
-    let store = open_store(options, &mark, &mut recovery)?;
-    let refused = |error: StoreError| refused(options, error);
-    load::check_format(&store, refused)?;
-    let mut replayed = replay::recover(path, &store, mark.marked().sequence).map_err(refused)?;
-    recovery.damage.extend(replayed.damage.iter().cloned());
+    let pending_path = quarantine::link_log_files(path)
+        .map_err(io_failure("cannot hard-link RocksDB's log files"))?;
+    salvage::invalidate_false_headers(&store_path(path), &mut recovery.damage)
+        .map_err(io_failure("cannot inspect the log files"))?;
+
+    let store = open_store(options, &high_watermark, &mut recovery)?;
+    let open_error = |error: StoreError| open_error(options, error);
+    load::check_format(&store, open_error)?;
+    let mut replayed =
+        replay::recover(path, &store, high_watermark.value().sequence).map_err(open_error)?;
+    recovery.damage.extend(replayed.corruptions.iter().cloned());
     recovery.lost = replayed.lost;
-    if recovery.repaired || !replayed.damage.is_empty() {
-        replayed.store(&store, options).map_err(refused)?;
+    if recovery.repaired || !replayed.corruptions.is_empty() {
+        replayed.store(&store, options).map_err(open_error)?;
     }
+
     let has_gaps = recovery.repaired || replayed.has_gaps;
-    let loaded = load_book(&store, path, &mark, has_gaps, &mut recovery.damage);
-    let (mut index, found_format) = loaded.map_err(refused)?;
+    let loaded = load_index(
+        &store,
+        path,
+        &high_watermark,
+        has_gaps,
+        &mut recovery.damage,
+    );
+    let (mut index, found_format) = loaded.map_err(open_error)?;
+
     if found_format != Some(FORMAT) {
-        let notes = vec![(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())];
+        let metadata = vec![(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())];
         let changes = AtomicWriteBatch {
-            notes,
+            metadata,
             ..AtomicWriteBatch::default()
         };
-        store.write(&changes, true).map_err(refused)?;
+        store.write(&changes, true).map_err(open_error)?;
     }
-    version::write(path).map_err(failed("cannot write the format version file"))?;
-    sync_directory(path).map_err(failed("cannot fsync the WAL directory"))?;
-    let marked = mark.marked();
-    recovery.clean = marked.closed || found_format.is_none();
-    check_end(&mark, &aside, &replayed, &mut index, &mut recovery);
+    version::write(path).map_err(io_failure("cannot write the format version file"))?;
+    sync_directory(path).map_err(io_failure("cannot fsync the WAL directory"))?;
+
+    let watermark = high_watermark.value();
+    recovery.clean = watermark.closed || found_format.is_none();
+    check_missing_tail(
+        &high_watermark,
+        &pending_path,
+        &replayed,
+        &mut index,
+        &mut recovery,
+    );
     if recovery.missing > 0 {
-        replayed.store(&store, options).map_err(refused)?;
+        replayed.store(&store, options).map_err(open_error)?;
         // Otherwise, if nothing is committed, the next start would report the same loss again.
-        let notes = vec![(MetadataKey::Clock, index.clock.encode())];
+        let metadata = vec![(MetadataKey::Clock, index.next_ids.encode())];
         let changes = AtomicWriteBatch {
-            notes,
+            metadata,
             ..AtomicWriteBatch::default()
         };
-        store.write(&changes, true).map_err(refused)?;
+        store.write(&changes, true).map_err(open_error)?;
     }
-    recovery.broken_streams = inspect(&store, &mut index, &mut recovery.damage).map_err(refused)?;
+
+    recovery.broken_streams =
+        inspect_streams(&store, &mut index, &mut recovery.damage).map_err(open_error)?;
     recovery.queues = index.queues.len();
     for queue in index.queues.values() {
         recovery.owed += index.pending(queue);
     }
+
     // Unreadable data files stay in place. Their records are counted as lost when a reader reaches
     // them.
     if replayed.is_stored {
-        let end = index.clock.sequence;
+        let end = index.next_ids.sequence;
         let last = (recovery.missing > 0).then(|| (end - recovery.missing, end - 1));
-        quarantine::add_segments(path, &aside, &recovery.damage);
-        recovery.quarantined = quarantine::keep(path, &aside, replayed.before.or(last));
+        quarantine::add_segments(path, &pending_path, &recovery.damage);
+        recovery.quarantined =
+            quarantine::commit_pending(path, &pending_path, replayed.missing_prefix.or(last));
     } else {
-        quarantine::forget(path, &aside);
+        quarantine::discard_pending(path, &pending_path);
     }
-    let appender = resume(options, &store, &replayed).map_err(refused)?;
-    let handed =
-        ReadWatermark::open(path).map_err(failed("cannot open the read watermark file"))?;
+
+    let appender = resume(options, &store, &replayed).map_err(open_error)?;
+    let read_watermark =
+        ReadWatermark::open(path).map_err(io_failure("cannot open the read watermark file"))?;
     for (id, queue) in &mut index.queues {
-        queue.was_handed(handed.of(*id).min(index.clock.sequence));
+        queue.restore_dispatched(read_watermark.get(*id).min(index.next_ids.sequence));
     }
+
     // Not the clock, which may have skipped an unfinished group in memory only.
     let heads = index.streams.values().map(|stream| stream.head.sequence);
-    mark.reset(heads.fold(marked.sequence, u64::max))
-        .map_err(failed("cannot fsync the high watermark file"))?;
-    let once = Deduplicator::of(&store, options);
-    recovery.took = began.elapsed();
-    report(&recovery, recovery.missing > 0 || replayed.before.is_some());
+    high_watermark
+        .reset(heads.fold(watermark.sequence, u64::max))
+        .map_err(io_failure("cannot fsync the high watermark file"))?;
+
+    let deduplicator = Deduplicator::load(&store, options);
+    recovery.took = started_at.elapsed();
+    log_recovery(
+        &recovery,
+        recovery.missing > 0 || replayed.missing_prefix.is_some(),
+    );
     Ok(RecoveredWal {
         store,
         appender,
         index,
-        mark,
-        once,
-        handed,
+        high_watermark,
+        deduplicator,
+        read_watermark,
         recovery,
         lock,
     })
 }
 
 /// Loads the metadata, which may be incomplete, and the format version of an existing WAL.
-fn load_book(
+fn load_index(
     store: &RocksStore,
     path: &Path,
-    mark: &HighWatermark,
+    high_watermark: &HighWatermark,
     has_gaps: bool,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<(WalIndex, Option<u32>), StoreError> {
     if has_gaps {
-        let marked = mark.was_found().then(|| mark.marked().sequence);
-        return Ok((rebuild::load(store, path, marked, damage)?, Some(FORMAT)));
+        let watermark = high_watermark
+            .was_found()
+            .then(|| high_watermark.value().sequence);
+        return Ok((
+            rebuild::load(store, path, watermark, corruptions)?,
+            Some(FORMAT),
+        ));
     }
-    let loaded = load::load(store, mark.marked().sequence)?;
+
+    let loaded = load::load(store, high_watermark.value().sequence)?;
     let format = loaded.format;
     Ok((WalIndex::load(loaded), format))
 }
 
 /// Compares the end of the WAL with the high watermark.
-fn check_end(
-    mark: &HighWatermark,
-    aside: &Path,
+fn check_missing_tail(
+    high_watermark: &HighWatermark,
+    pending_path: &Path,
     replayed: &ReplayResult,
     index: &mut WalIndex,
     recovery: &mut Recovery,
 ) {
-    if !mark.was_found() {
-        if index.clock.sequence > 1 {
-            let what = "the high watermark is missing or corrupt, so records lost from the end \
+    if !high_watermark.was_found() {
+        if index.next_ids.sequence > 1 {
+            let description = "the high watermark is missing or corrupt, so records lost from the end \
                         of the WAL cannot be detected";
             recovery
                 .damage
-                .push(Corruption::new(Some("mark".into()), what));
+                .push(Corruption::new(Some("mark".into()), description));
         }
         return;
     }
-    let marked = mark.marked().sequence;
-    let next = index.clock.sequence;
-    recovery.missing = (marked + 1).saturating_sub(next);
-    index.clock.sequence = next.max(marked + 1);
-    index.visible = index.clock.sequence;
+
+    let watermark = high_watermark.value().sequence;
+    let next = index.next_ids.sequence;
+    recovery.missing = (watermark + 1).saturating_sub(next);
+    index.next_ids.sequence = next.max(watermark + 1);
+    index.visible = index.next_ids.sequence;
     if recovery.missing == 0 {
         return;
     }
+
     // Only locate the corruption. The records are examined by a repair.
-    let found = salvage::read(aside, |_| false).unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %aside.display(), "cannot inspect the log files");
+    let salvaged = salvage::read(pending_path, |_| false).unwrap_or_else(|error| {
+        tracing::warn!(%error, path = %pending_path.display(), "cannot inspect the log files");
         SalvagedData::default()
     });
-    let first = found.damage.into_iter().chain(found.torn).next();
-    let place = first.unwrap_or_else(|| replayed.cut());
+    let first = salvaged.corruptions.into_iter().chain(salvaged.torn).next();
+    let location = first.unwrap_or_else(|| replayed.describe_truncation());
     recovery.damage.push(Corruption {
-        sequences: Some((next, marked)),
+        sequences: Some((next, watermark)),
         records: Some(recovery.missing),
-        ..place
+        ..location
     });
 }
 
-fn report(recovery: &Recovery, may_be_repaired: bool) {
+fn log_recovery(recovery: &Recovery, may_be_repaired: bool) {
     if recovery.is_damaged() {
         tracing::error!(
             missing = recovery.missing,
@@ -280,11 +318,11 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
             quarantined = recovery
                 .quarantined
                 .as_ref()
-                .map(|kept| display(kept.display())),
+                .map(|directory| display(directory.display())),
             "detected WAL corruption during recovery"
         );
-        for damage in &recovery.damage {
-            tracing::error!(%damage, "found a corrupt region in the WAL");
+        for corruption in &recovery.damage {
+            tracing::error!(damage = %corruption, "found a corrupt region in the WAL");
         }
         if may_be_repaired {
             tracing::error!(
@@ -293,6 +331,7 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
             );
         }
     }
+
     tracing::info!(
         clean = recovery.clean,
         queues = recovery.queues,
@@ -306,46 +345,48 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
 
 fn open_store(
     options: &Options,
-    mark: &HighWatermark,
+    high_watermark: &HighWatermark,
     recovery: &mut Recovery,
 ) -> Result<RocksStore, OpenError> {
     let path = store_path(&options.path);
-    let refused = |error| refused(options, error);
+    let open_error = |error| open_error(options, error);
     // Without its CURRENT file, RocksDB treats the directory as empty and deletes its contents.
-    let headless = !path.join("CURRENT").exists() && has_data(&path, mark);
+    let lacks_current_file = !path.join("CURRENT").exists() && has_data(&path, high_watermark);
     let truncation = ManifestWatermark::find_truncation(&path);
-    for care in [RecoveryMode::Strict, RecoveryMode::Tolerant] {
-        if headless || truncation.is_some() {
+
+    for recovery_mode in [RecoveryMode::Strict, RecoveryMode::Tolerant] {
+        if lacks_current_file || truncation.is_some() {
             break;
         }
-        match RocksStore::open(&path, options, care).and_then(probe) {
+        match RocksStore::open(&path, options, recovery_mode).and_then(probe_store) {
             Ok(store) => {
-                recovery.unreadable_files = care == RecoveryMode::Tolerant;
+                recovery.unreadable_files = recovery_mode == RecoveryMode::Tolerant;
                 return Ok(store);
             }
-            Err(error) if error.damage => {
-                let damage = Corruption::of_store(&error.message);
-                if !recovery.damage.contains(&damage) {
-                    recovery.damage.push(damage);
+            Err(error) if error.is_corruption => {
+                let corruption = Corruption::from_store_error(&error.message);
+                if !recovery.damage.contains(&corruption) {
+                    recovery.damage.push(corruption);
                 }
             }
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(open_error(error)),
         }
     }
-    if headless {
-        let what = "RocksDB's CURRENT file is missing";
+
+    if lacks_current_file {
+        let description = "RocksDB's CURRENT file is missing";
         let file = Some("store/CURRENT".into());
-        recovery.damage.push(Corruption::new(file, what));
+        recovery.damage.push(Corruption::new(file, description));
     }
     recovery.damage.extend(truncation);
 
     // RocksDB checks each SST file's unique ID against the manifest, which a repair discards.
     foreign::move_files(&path, "sst", &mut recovery.damage).map_err(|error| {
         let message = format!("cannot move another WAL's SST files out of the store: {error}");
-        refused(StoreError::other(&message))
+        open_error(StoreError::other(&message))
     })?;
     recovery.repaired = true;
-    repair(&path, options).map_err(|error| OpenError::Failed {
+    repair_store(&path, options).map_err(|error| OpenError::Failed {
         path: options.path.clone(),
         reason: error,
     })
@@ -353,10 +394,10 @@ fn open_store(
 
 /// Runs RocksDB's repair. It would mistake bulk files for metadata, because they do not name their
 /// column family, so all files are linked elsewhere first and the bulk files are ingested again.
-fn repair(path: &Path, options: &Options) -> Result<RocksStore, String> {
-    let aside = path.with_extension("rescue");
+fn repair_store(path: &Path, options: &Options) -> Result<RocksStore, String> {
+    let rescue_path = path.with_extension("rescue");
     let link = || -> io::Result<()> {
-        crate::recovery::quarantine::create_private(&aside)?;
+        crate::recovery::quarantine::create_private(&rescue_path)?;
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if entry
@@ -364,34 +405,37 @@ fn repair(path: &Path, options: &Options) -> Result<RocksStore, String> {
                 .extension()
                 .is_some_and(|extension| extension == "sst")
             {
-                fs::hard_link(entry.path(), aside.join(entry.file_name()))?;
+                fs::hard_link(entry.path(), rescue_path.join(entry.file_name()))?;
             }
         }
         Ok(())
     };
-    let unlink = || match fs::remove_dir_all(&aside) {
+    let unlink = || match fs::remove_dir_all(&rescue_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     };
-    let words = |error: io::Error| format!("cannot link the data files for the repair: {error}");
-    unlink().and_then(|()| link()).map_err(words)?;
+
+    let link_error =
+        |error: io::Error| format!("cannot link the data files for the repair: {error}");
+    unlink().and_then(|()| link()).map_err(link_error)?;
     let repaired = RocksStore::repair(path, options)
         .and_then(|()| RocksStore::open(path, options, RecoveryMode::Tolerant))
         .map_err(|error| error.message)?;
-    let mut files: Vec<PathBuf> = fs::read_dir(&aside)
-        .map_err(words)?
+
+    let mut files: Vec<PathBuf> = fs::read_dir(&rescue_path)
+        .map_err(link_error)?
         .flatten()
         .map(|entry| entry.path())
         .collect();
     files.sort();
     repaired.adopt(&files).map_err(|error| error.message)?;
-    unlink().map_err(words)?;
+    unlink().map_err(link_error)?;
     Ok(repaired)
 }
 
-fn refused(options: &Options, error: StoreError) -> OpenError {
+fn open_error(options: &Options, error: StoreError) -> OpenError {
     let path = options.path.clone();
-    if error.locked {
+    if error.is_locked {
         return OpenError::Locked { path };
     }
     OpenError::Failed {
@@ -402,53 +446,55 @@ fn refused(options: &Options, error: StoreError) -> OpenError {
 
 /// Verifies the last record of each stream with pending data and reads the age of the first.
 /// Returns the number of streams that fail verification.
-fn inspect(
+fn inspect_streams(
     store: &RocksStore,
     index: &mut WalIndex,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<u64, StoreError> {
     let mut broken = 0;
     for (id, stream) in &index.streams {
         let members: Vec<u32> = stream.members.clone();
-        let owing = members
+        let has_pending = members
             .iter()
             .filter_map(|member| index.queues.get(member))
             .any(|queue| {
                 queue
-                    .below
+                    .cursors
                     .get(id)
-                    .is_some_and(|place| place.below != stream.head.total)
+                    .is_some_and(|cursor| cursor.below != stream.head.total)
             });
-        if !owing {
+        if !has_pending {
             continue;
         }
-        let place = RecordKey::new(*id, stream.head.sequence);
-        let last = match store.get(place) {
-            Err(error) if error.damage => {
-                damage.push(Corruption::of_store(&error.message));
+
+        let key = RecordKey::new(*id, stream.head.sequence);
+        let last = match store.get(key) {
+            Err(error) if error.is_corruption => {
+                corruptions.push(Corruption::from_store_error(&error.message));
                 None
             }
             other => other?,
         };
-        let last = last.and_then(|value| StoredRecord::open(place, value).ok());
-        let whole = last.is_some_and(|last| last.total == stream.head.total);
-        if !whole {
+        let last = last.and_then(|value| StoredRecord::open(key, value).ok());
+        let is_intact = last.is_some_and(|last| last.total == stream.head.total);
+        if !is_intact {
             broken += 1;
-            let what = format!("the last record of stream {id} is missing or unreadable");
-            damage.push(Corruption {
+            let description = format!("the last record of stream {id} is missing or unreadable");
+            corruptions.push(Corruption {
                 sequences: Some((stream.head.sequence, stream.head.sequence)),
-                ..Corruption::new(None, what)
+                ..Corruption::new(None, description)
             });
         }
+
         for member in members {
             let Some(queue) = index.queues.get_mut(&member) else {
                 continue;
             };
             let first = match store.first(*id, queue.next) {
-                Err(error) if error.damage => None,
+                Err(error) if error.is_corruption => None,
                 other => other?,
             };
-            let first = first.and_then(|(place, value)| StoredRecord::open(place, value).ok());
+            let first = first.and_then(|(key, value)| StoredRecord::open(key, value).ok());
             let first = first.map(|stored| stored.accepted_ms);
             queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
         }
@@ -459,7 +505,10 @@ fn inspect(
 /// Makes the directories with records accessible to their owner only: records hold payloads and
 /// forwarded headers. The storage directory itself may be a mount point that others manage.
 pub(crate) fn restrict_access(path: &Path) {
-    for directory in [store_path(path), path.join(crate::format::segment::FOLDER)] {
+    for directory in [
+        store_path(path),
+        path.join(crate::format::segment::DIRECTORY),
+    ] {
         if let Err(error) = fs::set_permissions(&directory, fs::Permissions::from_mode(0o700)) {
             let directory = directory.display();
             tracing::warn!(%directory, %error, "failed to restrict access to the WAL to its owner");
@@ -484,7 +533,7 @@ fn create_directory(path: &Path) -> io::Result<()> {
 }
 
 /// A manifest without a high watermark is left by a first start that was killed, and holds no data.
-fn has_data(path: &Path, mark: &HighWatermark) -> bool {
+fn has_data(path: &Path, high_watermark: &HighWatermark) -> bool {
     let Ok(entries) = fs::read_dir(path) else {
         return false;
     };
@@ -493,12 +542,12 @@ fn has_data(path: &Path, mark: &HighWatermark) -> bool {
         let name = name.to_string_lossy();
         name.ends_with(".sst")
             || name.ends_with(".log")
-            || name.starts_with("MANIFEST") && mark.was_found()
+            || name.starts_with("MANIFEST") && high_watermark.was_found()
     })
 }
 
 /// Checks that the store's metadata parses and that its files are readable.
-fn probe(store: RocksStore) -> Result<RocksStore, StoreError> {
-    load::parse(store.notes()?)?;
+fn probe_store(store: RocksStore) -> Result<RocksStore, StoreError> {
+    load::parse(store.read_metadata()?)?;
     store.probe()
 }

@@ -70,9 +70,9 @@ pub(crate) enum RecoveryMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreError {
     /// Whether a file is corrupt, as opposed to temporarily unreadable or unwritable.
-    pub(crate) damage: bool,
+    pub(crate) is_corruption: bool,
     /// Whether another process holds the store.
-    pub(crate) locked: bool,
+    pub(crate) is_locked: bool,
     /// RocksDB's error message.
     pub(crate) message: String,
 }
@@ -81,8 +81,8 @@ impl StoreError {
     /// An error that does not come from RocksDB.
     pub(crate) fn other(message: &str) -> Self {
         Self {
-            damage: false,
-            locked: false,
+            is_corruption: false,
+            is_locked: false,
             message: message.to_owned(),
         }
     }
@@ -92,12 +92,13 @@ impl From<rocksdb::Error> for StoreError {
     fn from(error: rocksdb::Error) -> Self {
         let kind = error.kind();
         let message = error.into_string();
-        let damage = kind == ErrorKind::Corruption || message.contains("No such file or directory");
-        let locked =
+        let is_corruption =
+            kind == ErrorKind::Corruption || message.contains("No such file or directory");
+        let is_locked =
             message.contains("lock hold by current process") || message.contains("While lock file");
         Self {
-            damage,
-            locked,
+            is_corruption,
+            is_locked,
             message,
         }
     }
@@ -121,13 +122,14 @@ impl RocksStore {
     pub(crate) fn open(
         path: &Path,
         options: &Options,
-        care: RecoveryMode,
+        recovery_mode: RecoveryMode,
     ) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
         let families = families(options, &memory.cache);
         let id = WalId::load(path);
-        let database = tag_files(tuning::database(&memory, care), id)?;
+        let database = tag_files(tuning::database_options(&memory, recovery_mode), id)?;
         let db = DB::open_cf_descriptors(&database, path, families)?;
+
         let outbox = path.with_extension("outbox");
         // A bulk file that was not ingested was not acknowledged.
         let emptied = match fs::remove_dir_all(&outbox) {
@@ -135,6 +137,7 @@ impl RocksStore {
             _ => fs::DirBuilder::new().mode(0o700).create(&outbox),
         };
         emptied.map_err(|error| StoreError::other(&format!("{}: {error}", outbox.display())))?;
+
         Self::new(db, id, outbox, memory)
     }
 
@@ -142,7 +145,7 @@ impl RocksStore {
     pub(crate) fn open_to_read(path: &Path, options: &Options) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
         let families = families(options, &memory.cache);
-        let mut database = tuning::database(&memory, RecoveryMode::Tolerant);
+        let mut database = tuning::database_options(&memory, RecoveryMode::Tolerant);
         database.create_if_missing(false);
         database.create_missing_column_families(false);
         let db = DB::open_cf_descriptors_read_only(&database, path, families, false)?;
@@ -164,8 +167,11 @@ impl RocksStore {
             buffer: Mutex::default(),
             checkpointing: Mutex::default(),
         };
-        let found = store.bulk_ends()?;
-        store.has_bulk.store(!found.is_empty(), Ordering::Release);
+
+        let bulk_ends = store.bulk_ends()?;
+        store
+            .has_bulk
+            .store(!bulk_ends.is_empty(), Ordering::Release);
         store.advance_manifest_watermark();
         Ok(store)
     }
@@ -184,7 +190,7 @@ impl RocksStore {
         let memory = StoreMemory::new(options);
         Ok(DB::repair(
             &tag_files(
-                tuning::database(&memory, RecoveryMode::Tolerant),
+                tuning::database_options(&memory, RecoveryMode::Tolerant),
                 WalId::load(path),
             )?,
             path,
@@ -197,7 +203,7 @@ impl RocksStore {
     }
 
     /// The lock held during a checkpoint.
-    pub(crate) fn checkpointing(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_checkpoints(&self) -> MutexGuard<'_, ()> {
         let guard = self.checkpointing.lock();
         guard.unwrap_or_else(PoisonError::into_inner)
     }
@@ -205,10 +211,12 @@ impl RocksStore {
     /// Writes a batch to RocksDB. Waits for a slow flush, but fails on a stuck one: on a full disk
     /// RocksDB would wait forever.
     pub(crate) fn write(&self, changes: &AtomicWriteBatch, sync: bool) -> Result<(), StoreError> {
-        let end = Instant::now() + STALL_MAX;
+        let deadline = Instant::now() + STALL_MAX;
         loop {
             match self.try_write(changes, sync) {
-                Err(error) if error.kind() == ErrorKind::Incomplete && Instant::now() < end => {
+                Err(error)
+                    if error.kind() == ErrorKind::Incomplete && Instant::now() < deadline =>
+                {
                     std::thread::sleep(STALL_WAIT);
                 }
                 written => {
@@ -222,33 +230,43 @@ impl RocksStore {
 
     fn try_write(&self, changes: &AtomicWriteBatch, sync: bool) -> Result<(), rocksdb::Error> {
         let records = self.records();
-        let payload: usize = changes
+        let record_bytes: usize = changes
             .records
             .iter()
             .map(|stored| stored.bytes() + 32)
             .sum();
-        let notes: usize = changes.notes.iter().map(|(_, note)| note.len() + 32).sum();
-        let mut batch = WriteBatch::with_capacity_bytes(payload + notes + 1024);
+        let metadata_bytes: usize = changes
+            .metadata
+            .iter()
+            .map(|(_, value)| value.len() + 32)
+            .sum();
+        let mut batch = WriteBatch::with_capacity_bytes(record_bytes + metadata_bytes + 1024);
+
         if let Some(id) = self.id {
             batch.put_log_data(id.tag());
         }
         for stored in &changes.records {
-            batch.put_cf(records, stored.place.key(), stored.joined());
+            batch.put_cf(records, stored.key.to_bytes(), stored.joined());
         }
-        for (key, note) in &changes.notes {
-            batch.put(key.bytes(), note);
+        for (key, value) in &changes.metadata {
+            batch.put(key.bytes(), value);
         }
-        for key in &changes.forgotten {
+        for key in &changes.deleted_keys {
             batch.delete(key.bytes());
         }
         for &(stream, from, to) in &changes.trims {
-            let from = RecordKey::new(stream, from).key();
-            batch.delete_range_cf(records, from, RecordKey::new(stream, to).key());
+            let from = RecordKey::new(stream, from).to_bytes();
+            batch.delete_range_cf(records, from, RecordKey::new(stream, to).to_bytes());
         }
         if let Some(below) = changes.keys_below {
             let from = MetadataKey::Keys(0).bytes();
-            batch.delete_range_cf(self.notes_family(), from, MetadataKey::Keys(below).bytes());
+            batch.delete_range_cf(
+                self.metadata_family(),
+                from,
+                MetadataKey::Keys(below).bytes(),
+            );
         }
+
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         options.set_no_slowdown(true);
@@ -259,38 +277,39 @@ impl RocksStore {
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         let mut options = rocksdb::FlushOptions::default();
         options.set_wait(true);
-        let notes = self.db.cf_handle("default");
-        let all: Vec<_> = notes
+        let metadata = self.db.cf_handle("default");
+        let families: Vec<_> = metadata
             .into_iter()
             .chain([self.records(), self.bulk()])
             .collect();
-        self.db.flush_cfs_opt(&all, &options)?;
+
+        self.db.flush_cfs_opt(&families, &options)?;
         self.advance_manifest_watermark();
         Ok(())
     }
 
     /// All metadata except deduplication keys and entries unknown to this version.
-    pub(crate) fn notes(&self) -> Result<Vec<(MetadataKey, Vec<u8>)>, StoreError> {
-        let mut notes = self.notes_between(&[], &[KEYS])?;
-        notes.extend(self.notes_between(&[KEYS + 1], &[])?);
+    pub(crate) fn read_metadata(&self) -> Result<Vec<(MetadataKey, Vec<u8>)>, StoreError> {
+        let mut metadata = self.read_metadata_range(&[], &[KEYS])?;
+        metadata.extend(self.read_metadata_range(&[KEYS + 1], &[])?);
         self.buffer()
-            .amend(&mut notes, |key| !matches!(key, MetadataKey::Keys(_)));
-        Ok(notes.into_iter().collect())
+            .overlay_metadata(&mut metadata, |key| !matches!(key, MetadataKey::Keys(_)));
+        Ok(metadata.into_iter().collect())
     }
 
     /// The deduplication keys, by group.
     pub(crate) fn request_keys(&self) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
-        let mut notes = self.notes_between(&[KEYS], &[KEYS + 1])?;
-        self.buffer().amend(&mut notes, |_| true);
-        let keys = notes.into_iter().filter_map(|(key, note)| match key {
-            MetadataKey::Keys(sequence) => Some((sequence, note)),
+        let mut metadata = self.read_metadata_range(&[KEYS], &[KEYS + 1])?;
+        self.buffer().overlay_metadata(&mut metadata, |_| true);
+        let keys = metadata.into_iter().filter_map(|(key, value)| match key {
+            MetadataKey::Keys(sequence) => Some((sequence, value)),
             _ => None,
         });
         Ok(keys.collect())
     }
 
     /// The metadata with `from <= key < to`. An empty `to` means unbounded.
-    fn notes_between(
+    fn read_metadata_range(
         &self,
         from: &[u8],
         to: &[u8],
@@ -299,13 +318,14 @@ impl RocksStore {
         if !to.is_empty() {
             options.set_iterate_upper_bound(to);
         }
-        let begin = IteratorMode::From(from, Direction::Forward);
-        let mut notes = BTreeMap::new();
-        for entry in self.db.iterator_opt(begin, options) {
+
+        let mode = IteratorMode::From(from, Direction::Forward);
+        let mut metadata = BTreeMap::new();
+        for entry in self.db.iterator_opt(mode, options) {
             let (key, value) = entry?;
-            notes.extend(MetadataKey::parse(&key).map(|key| (key, value.into_vec())));
+            metadata.extend(MetadataKey::parse(&key).map(|key| (key, value.into_vec())));
         }
-        Ok(notes)
+        Ok(metadata)
     }
 
     /// Ingests the sorted records of one stream as a bulk file. They are valid only once their
@@ -314,22 +334,24 @@ impl RocksStore {
         let Some(first) = records.first() else {
             return Ok(());
         };
+
         let path = self
             .outbox
-            .join(format!("{}-{}", first.place.stream, first.place.sequence));
+            .join(format!("{}-{}", first.key.stream, first.key.sequence));
         // A partial file would use up the last space on a full disk.
         let remove = |_: &StoreError| drop(fs::remove_file(&path));
         self.ingest_as(&path, records).inspect_err(remove)
     }
 
     fn ingest_as(&self, path: &Path, records: &[StoredRecord]) -> Result<(), StoreError> {
-        let options = tag_files(tuning::bulk(), self.id)?;
+        let options = tag_files(tuning::bulk_options(), self.id)?;
         let mut file = SstFileWriter::create(&options);
         file.open(path)?;
         for stored in records {
-            file.put(stored.place.key(), stored.joined())?;
+            file.put(stored.key.to_bytes(), stored.joined())?;
         }
         file.finish()?;
+
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         self.has_bulk.store(true, Ordering::Release);
@@ -354,16 +376,19 @@ impl RocksStore {
                     file that cannot be ingested as WAL records"),
             }
         }
+
         // The repair put their records into the metadata family, whose own keys start with a
         // letter.
-        Ok(self.db.delete_range_cf(self.notes_family(), [0], [b'a'])?)
+        Ok(self
+            .db
+            .delete_range_cf(self.metadata_family(), [0], [b'a'])?)
     }
 
     /// Checks that the files needed by every read are readable.
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
-        for family in [self.notes_family(), self.records()] {
+        for family in [self.metadata_family(), self.records()] {
             let end = RecordKey::new(u32::MAX, u64::MAX);
-            RecordScan::new(&self.db, family, end, None, 0).place()?;
+            RecordScan::new(&self.db, family, end, None, 0).current_key()?;
         }
         Ok(self)
     }
@@ -371,10 +396,11 @@ impl RocksStore {
     /// The first and last key of each bulk file. They come from the file list, so corrupt files do
     /// not matter.
     pub(crate) fn bulk_ranges(&self) -> Result<Vec<(RecordKey, RecordKey)>, StoreError> {
-        let place = |key: Option<Vec<u8>>| RecordKey::from_key(&key?);
+        let parse_key = |key: Option<Vec<u8>>| RecordKey::from_bytes(&key?);
         let files = self.db.live_files()?.into_iter();
         let bulk = files.filter(|file| file.column_family_name == BULK);
-        let ranges = bulk.filter_map(|file| Some((place(file.start_key)?, place(file.end_key)?)));
+        let ranges =
+            bulk.filter_map(|file| Some((parse_key(file.start_key)?, parse_key(file.end_key)?)));
         Ok(ranges.collect())
     }
 
@@ -389,12 +415,16 @@ impl RocksStore {
     }
 
     /// Deletes a stream's invalid bulk records, from `from` to `last`.
-    pub(crate) fn disown(&self, from: u64, last: RecordKey) -> Result<(), StoreError> {
+    pub(crate) fn delete_unacknowledged(
+        &self,
+        from: u64,
+        last: RecordKey,
+    ) -> Result<(), StoreError> {
         let stream = last.stream;
-        let from = RecordKey::new(stream, from).key();
+        let from = RecordKey::new(stream, from).to_bytes();
         // A longer range would overlap the stream's later files and keep them out of the lowest
         // level.
-        let to = RecordKey::new(stream, last.sequence + 1).key();
+        let to = RecordKey::new(stream, last.sequence + 1).to_bytes();
         self.db.delete_range_cf(self.bulk(), from, to)?;
         Ok(self.db.flush_wal(true)?)
     }
@@ -406,12 +436,13 @@ impl RocksStore {
         stream: u32,
         from: u64,
         to: u64,
-        ahead: usize,
+        readahead_bytes: usize,
     ) -> Vec<RecordScan<'_>> {
-        let (from, to) = (RecordKey::new(stream, from), RecordKey::new(stream, to));
+        let from = RecordKey::new(stream, from);
+        let to = RecordKey::new(stream, to);
         let families = self.families().into_iter();
         families
-            .map(|family| RecordScan::new(&self.db, family, from, Some(to), ahead))
+            .map(|family| RecordScan::new(&self.db, family, from, Some(to), readahead_bytes))
             .collect()
     }
 
@@ -424,42 +455,46 @@ impl RocksStore {
         let mut first = self.buffered(RecordKey::new(stream, from));
         for family in self.families() {
             let scan = RecordScan::new(&self.db, family, RecordKey::new(stream, from), None, 0);
-            let found = scan.current()?.filter(|(place, _)| place.stream == stream);
+            let candidate = scan.current()?.filter(|(key, _)| key.stream == stream);
             first = first
                 .into_iter()
-                .chain(found)
-                .min_by_key(|(place, _)| *place);
+                .chain(candidate)
+                .min_by_key(|(key, _)| *key);
         }
         Ok(first)
     }
 
     /// Reads one record. Corruption in one column family does not hide a copy in the other.
-    pub(crate) fn get(&self, place: RecordKey) -> Result<Option<Bytes>, StoreError> {
-        if let Some((_, value)) = self.buffered(place).filter(|(found, _)| *found == place) {
+    pub(crate) fn get(&self, key: RecordKey) -> Result<Option<Bytes>, StoreError> {
+        if let Some((_, value)) = self
+            .buffered(key)
+            .filter(|(candidate, _)| *candidate == key)
+        {
             return Ok(Some(value));
         }
-        let mut answer = Ok(None);
+
+        let mut result = Ok(None);
         for family in self.families() {
-            match self.db.get_cf(family, place.key()) {
+            match self.db.get_cf(family, key.to_bytes()) {
                 Ok(Some(value)) => return Ok(Some(value.into())),
                 Ok(None) => {}
-                Err(error) => answer = Err(error.into()),
+                Err(error) => result = Err(error.into()),
             }
         }
-        answer
+        result
     }
 
     /// Whether a bulk file has a readable record with this key.
-    pub(crate) fn is_in_bulk(&self, place: RecordKey) -> bool {
-        let found = self.db.get_pinned_cf(self.bulk(), place.key());
-        found.is_ok_and(|found| found.is_some())
+    pub(crate) fn is_in_bulk(&self, key: RecordKey) -> bool {
+        let candidate = self.db.get_pinned_cf(self.bulk(), key.to_bytes());
+        candidate.is_ok_and(|candidate| candidate.is_some())
     }
 
     /// The stream's first buffered record at or after a key.
     fn buffered(&self, from: RecordKey) -> Option<(RecordKey, Bytes)> {
         let buffer = self.buffer();
         let first = buffer.records(from).next()?;
-        Some((first.place, first.joined().into_owned().into()))
+        Some((first.key, first.joined().into_owned().into()))
     }
 
     /// The stream's last record in RocksDB at or before `to`.
@@ -470,33 +505,36 @@ impl RocksStore {
     ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
         let mut last: Option<(RecordKey, Bytes)> = None;
         for family in self.families() {
-            let found = RecordScan::last(&self.db, family, stream, to).current()?;
+            let candidate = RecordScan::last(&self.db, family, stream, to).current()?;
             last = last
                 .into_iter()
-                .chain(found)
-                .max_by_key(|(place, _)| *place);
+                .chain(candidate)
+                .max_by_key(|(key, _)| *key);
         }
         Ok(last)
     }
 
     /// All streams with records in RocksDB. Corruption is reported and does not fail the search.
-    pub(crate) fn streams(&self, damage: &mut Vec<Corruption>) -> Result<Vec<u32>, StoreError> {
+    pub(crate) fn streams(
+        &self,
+        corruptions: &mut Vec<Corruption>,
+    ) -> Result<Vec<u32>, StoreError> {
         let ends = self.bulk_ends()?.into_iter().map(|end| end.stream);
         let mut streams: BTreeSet<u32> = ends.collect();
         for family in self.families() {
             let mut scan = RecordScan::new(&self.db, family, RecordKey::new(0, 0), None, 0);
             loop {
-                match scan.place() {
+                match scan.current_key() {
                     Ok(None) => break,
-                    Ok(Some(place)) => {
-                        streams.insert(place.stream);
-                        let Some(next) = place.stream.checked_add(1) else {
+                    Ok(Some(key)) => {
+                        streams.insert(key.stream);
+                        let Some(next) = key.stream.checked_add(1) else {
                             break;
                         };
                         scan.seek(RecordKey::new(next, 0));
                     }
-                    Err(error) if error.damage => {
-                        damage.push(Corruption::of_store(&error.message));
+                    Err(error) if error.is_corruption => {
+                        corruptions.push(Corruption::from_store_error(&error.message));
                         break;
                     }
                     Err(error) => return Err(error),
@@ -507,8 +545,8 @@ impl RocksStore {
     }
 
     /// The data file that covers a key, relative to the WAL directory.
-    pub(crate) fn file_of(&self, place: RecordKey) -> Option<PathBuf> {
-        let key = place.key();
+    pub(crate) fn file_of(&self, record_key: RecordKey) -> Option<PathBuf> {
+        let key = record_key.to_bytes();
         let files = self.db.live_files().ok()?;
         let file = files.into_iter().find(|file| {
             let begins = file
@@ -523,8 +561,8 @@ impl RocksStore {
 
     /// Deletes the files that hold only sequences below `to`.
     pub(crate) fn drop_files(&self, stream: u32, to: u64) -> Result<(), StoreError> {
-        let first = RecordKey::new(stream, 0).key();
-        let last = RecordKey::new(stream, to.saturating_sub(1)).key();
+        let first = RecordKey::new(stream, 0).to_bytes();
+        let last = RecordKey::new(stream, to.saturating_sub(1)).to_bytes();
         for family in self.families() {
             self.db.delete_file_in_range_cf(family, first, last)?;
         }
@@ -533,8 +571,8 @@ impl RocksStore {
 
     /// Compacts away the deleted sequences below `to`.
     pub(crate) fn compact(&self, stream: u32, to: u64) {
-        let first = RecordKey::new(stream, 0).key();
-        let last = RecordKey::new(stream, to).key();
+        let first = RecordKey::new(stream, 0).to_bytes();
+        let last = RecordKey::new(stream, to).to_bytes();
         self.db
             .compact_range_cf(self.records(), Some(first), Some(last));
     }
@@ -568,14 +606,14 @@ impl RocksStore {
         // The memtables are charged to the cache.
         let cached = self.memory.cache.get_usage() as u64;
         let blocks = cached.saturating_sub(self.memtable_bytes());
-        self.sum("rocksdb.estimate-table-readers-mem") + blocks
+        self.sum_property("rocksdb.estimate-table-readers-mem") + blocks
     }
 
     /// Sums a property over all column families.
-    fn sum(&self, property: &str) -> u64 {
-        let families = [self.notes_family(), self.records(), self.bulk()];
-        let figures = families.map(|family| self.db.property_int_value_cf(family, property));
-        figures.into_iter().flatten().flatten().sum()
+    fn sum_property(&self, property: &str) -> u64 {
+        let families = [self.metadata_family(), self.records(), self.bulk()];
+        let values = families.map(|family| self.db.property_int_value_cf(family, property));
+        values.into_iter().flatten().flatten().sum()
     }
 
     fn records(&self) -> &ColumnFamily {
@@ -584,7 +622,7 @@ impl RocksStore {
             .expect("the store is opened with this column family")
     }
 
-    fn notes_family(&self) -> &ColumnFamily {
+    fn metadata_family(&self) -> &ColumnFamily {
         self.db
             .cf_handle("default")
             .expect("every store has this column family")
@@ -612,8 +650,8 @@ impl Drop for RocksStore {
 
 fn families(options: &Options, cache: &Cache) -> [ColumnFamilyDescriptor; 3] {
     [
-        ColumnFamilyDescriptor::new("default", tuning::notes(options, cache)),
-        ColumnFamilyDescriptor::new(RECORDS, tuning::records(options, cache)),
-        ColumnFamilyDescriptor::new(BULK, tuning::bulk()),
+        ColumnFamilyDescriptor::new("default", tuning::metadata_options(options, cache)),
+        ColumnFamilyDescriptor::new(RECORDS, tuning::record_options(options, cache)),
+        ColumnFamilyDescriptor::new(BULK, tuning::bulk_options()),
     ]
 }

@@ -33,8 +33,8 @@ const ENTRY: usize = 24;
 #[derive(Debug, Default)]
 pub(crate) struct AtomicWriteBatch {
     pub(crate) records: Vec<StoredRecord>,
-    pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
-    pub(crate) forgotten: Vec<MetadataKey>,
+    pub(crate) metadata: Vec<(MetadataKey, Vec<u8>)>,
+    pub(crate) deleted_keys: Vec<MetadataKey>,
     /// Streams, and the sequences `from..to` to delete in each.
     pub(crate) trims: Vec<(u32, u64, u64)>,
     /// Deletes the deduplication keys of groups below this sequence.
@@ -75,19 +75,19 @@ pub(crate) struct DecodedFrame {
 /// Ties records to their frame. If only the index reached the disk, it may be followed by intact
 /// records with the same sequence numbers, from a frame that an earlier crash tore.
 pub(crate) fn digest(records: &[StoredRecord]) -> u32 {
-    let sums = records.iter().map(StoredRecord::checksum);
-    sums.fold(0, u32::wrapping_add)
+    let checksums = records.iter().map(StoredRecord::checksum);
+    checksums.fold(0, u32::wrapping_add)
 }
 
 impl<'a> FrameLayout<'a> {
     pub(crate) fn new(changes: &'a AtomicWriteBatch) -> Self {
         let mut index = FieldWriter(Vec::with_capacity(512 + ENTRY * changes.records.len()));
-        index.u32(changes.notes.len() as u32);
-        for (key, note) in &changes.notes {
-            index.bytes(&key.bytes()).bytes(note);
+        index.u32(changes.metadata.len() as u32);
+        for (key, value) in &changes.metadata {
+            index.bytes(&key.bytes()).bytes(value);
         }
-        index.u32(changes.forgotten.len() as u32);
-        for key in &changes.forgotten {
+        index.u32(changes.deleted_keys.len() as u32);
+        for key in &changes.deleted_keys {
             index.bytes(&key.bytes());
         }
         index.u32(changes.trims.len() as u32);
@@ -95,6 +95,7 @@ impl<'a> FrameLayout<'a> {
             index.u32(*stream).u64(*from).u64(*to);
         }
         index.u64(changes.keys_below.unwrap_or(0));
+
         index.u32(changes.records.len() as u32);
         let mut end = HEADER + index.0.len() + ENTRY * changes.records.len() + size_of::<u32>();
         let mut offsets = Vec::with_capacity(changes.records.len());
@@ -103,11 +104,12 @@ impl<'a> FrameLayout<'a> {
             if rest.len() >= LARGE {
                 end += rest.as_ptr().addr().wrapping_sub(end + front.len()) % BLOCK;
             }
-            index.u32(stored.place.stream).u64(stored.place.sequence);
+            index.u32(stored.key.stream).u64(stored.key.sequence);
             index.u64(end as u64).u32(stored.bytes() as u32);
             offsets.push(end);
             end += stored.bytes();
         }
+
         index.u32(digest(&changes.records));
         Self {
             changes,
@@ -131,43 +133,52 @@ impl<'a> FrameLayout<'a> {
         staging: &'s mut Vec<u8>,
     ) -> Vec<IoSlice<'s>> {
         let values = self.changes.records.iter().map(StoredRecord::pieces);
-        let in_place: usize = values.clone().map(|(_, rest)| cut(rest).1.len()).sum();
+        let borrowed_bytes: usize = values
+            .clone()
+            .map(|(_, rest)| split_at_blocks(rest).1.len())
+            .sum();
         staging.clear();
         // Reserve once, because a reallocation would change the alignment.
-        staging.reserve(BLOCK + self.length - in_place);
-        let start = to_block(staging);
+        staging.reserve(BLOCK + self.length - borrowed_bytes);
+        let start = bytes_to_block_boundary(staging);
         staging.resize(start, 0);
 
         let mut fields = FieldWriter(Vec::with_capacity(HEADER));
         fields.u32(self.index.len() as u32).u64(self.length());
         fields.u64(header.number).u64(header.synced);
         fields.u64(header.sequences.start).u64(header.sequences.end);
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&fields.0), &self.index);
+        let checksum = crc32c::crc32c_append(crc32c::crc32c(&fields.0), &self.index);
         for part in [
             &salt.to_le_bytes()[..],
-            &sum.to_le_bytes(),
+            &checksum.to_le_bytes(),
             &fields.0,
             &self.index,
         ] {
             staging.extend_from_slice(part);
         }
+
         // The slices that are written in place, each with its offset in `staging`.
-        let (mut between, mut left_out) = (Vec::new(), 0);
+        let mut borrowed_blocks = Vec::new();
+        let mut omitted_bytes = 0;
         for ((front, rest), offset) in values.zip(&self.offsets) {
-            let (head, blocks, tail) = cut(rest);
-            staging.resize(start + offset - left_out, 0);
+            let (head, blocks, tail) = split_at_blocks(rest);
+            staging.resize(start + offset - omitted_bytes, 0);
             staging.extend_from_slice(front);
             staging.extend_from_slice(head);
             if !blocks.is_empty() {
-                between.push((staging.len(), blocks));
-                left_out += blocks.len();
+                borrowed_blocks.push((staging.len(), blocks));
+                omitted_bytes += blocks.len();
                 staging.extend_from_slice(tail);
             }
         }
-        staging.resize(start + self.length - left_out, 0);
+        staging.resize(start + self.length - omitted_bytes, 0);
 
-        let (mut slices, mut from) = (Vec::with_capacity(2 * between.len() + 1), start);
-        for (to, blocks) in between.into_iter().chain([(staging.len(), &[][..])]) {
+        let mut slices = Vec::with_capacity(2 * borrowed_blocks.len() + 1);
+        let mut from = start;
+        for (to, blocks) in borrowed_blocks
+            .into_iter()
+            .chain([(staging.len(), &[][..])])
+        {
             let pieces = [&staging[from..to], blocks].into_iter();
             slices.extend(pieces.filter(|piece| !piece.is_empty()).map(IoSlice::new));
             from = to;
@@ -177,16 +188,16 @@ impl<'a> FrameLayout<'a> {
 }
 
 /// The number of bytes from the start of `bytes` to the next page boundary.
-fn to_block(bytes: &[u8]) -> usize {
+fn bytes_to_block_boundary(bytes: &[u8]) -> usize {
     bytes.as_ptr().addr().wrapping_neg() % BLOCK
 }
 
 /// Splits a record into a head to copy, aligned blocks to write in place, and a tail to copy.
-fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
+fn split_at_blocks(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
     if value.len() < LARGE {
         return (value, &[], &[]);
     }
-    let (head, rest) = value.split_at(to_block(value));
+    let (head, rest) = value.split_at(bytes_to_block_boundary(value));
     let (blocks, tail) = rest.split_at(rest.len() / BLOCK * BLOCK);
     (head, blocks, tail)
 }
@@ -212,14 +223,18 @@ impl DecodedFrame {
             synced: fields.u64()?,
             sequences: fields.u64()?..fields.u64()?,
         };
+
         let mut changes = AtomicWriteBatch::default();
         for _ in 0..fields.u32()? {
-            let (key, note) = (MetadataKey::parse(fields.bytes()?), fields.bytes()?);
-            changes.notes.extend(key.map(|key| (key, note.to_vec())));
+            let key = MetadataKey::parse(fields.bytes()?);
+            let value = fields.bytes()?;
+            changes
+                .metadata
+                .extend(key.map(|key| (key, value.to_vec())));
         }
         for _ in 0..fields.u32()? {
             changes
-                .forgotten
+                .deleted_keys
                 .extend(MetadataKey::parse(fields.bytes()?));
         }
         for _ in 0..fields.u32()? {
@@ -227,11 +242,13 @@ impl DecodedFrame {
             changes.trims.push(trim);
         }
         changes.keys_below = Some(fields.u64()?).filter(|below| *below > 0);
+
         let mut records = Vec::new();
         for _ in 0..fields.u32()? {
-            let place = RecordKey::new(fields.u32()?, fields.u64()?);
-            records.push((place, fields.u64()?, fields.u32()? as usize));
+            let record_key = RecordKey::new(fields.u32()?, fields.u64()?);
+            records.push((record_key, fields.u64()?, fields.u32()? as usize));
         }
+
         Some(Self {
             header,
             length,
@@ -278,21 +295,25 @@ mod tests {
         };
         AtomicWriteBatch {
             records: (20..).zip(records).map(stored).collect(),
-            notes: vec![
+            metadata: vec![
                 (MetadataKey::Queue(1), b"name".to_vec()),
                 (MetadataKey::Keys(9), vec![]),
             ],
-            forgotten: vec![MetadataKey::Head(2)],
+            deleted_keys: vec![MetadataKey::Head(2)],
             trims: vec![(3, 4, u64::MAX)],
             keys_below: Some(8),
         }
     }
 
     fn written(changes: &AtomicWriteBatch) -> Vec<u8> {
-        let (layout, mut staging) = (FrameLayout::new(changes), Vec::new());
+        let layout = FrameLayout::new(changes);
+        let mut staging = Vec::new();
         let mut bytes = Vec::new();
         for slice in layout.slices(SALT, &ITS_HEADER, &mut staging) {
-            assert_eq!((to_block(&slice), slice.len() % BLOCK), (0, 0));
+            assert_eq!(
+                (bytes_to_block_boundary(&slice), slice.len() % BLOCK),
+                (0, 0)
+            );
             bytes.extend_from_slice(&slice);
         }
         assert_eq!(bytes.len() as u64, layout.length());
@@ -320,13 +341,13 @@ mod tests {
             let bytes = written(&changes);
             let frame = found(&bytes).unwrap();
             assert_eq!((frame.header, frame.length), (ITS_HEADER, bytes.len() as u64));
-            assert_eq!(frame.changes.notes, changes.notes);
-            assert_eq!(frame.changes.forgotten, changes.forgotten);
+            assert_eq!(frame.changes.metadata, changes.metadata);
+            assert_eq!(frame.changes.deleted_keys, changes.deleted_keys);
             assert_eq!(frame.changes.trims, changes.trims);
             assert_eq!(frame.changes.keys_below, changes.keys_below);
             assert_eq!(frame.records.len(), records.len());
-            for ((place, at, length), stored) in frame.records.iter().zip(&changes.records) {
-                assert_eq!(*place, stored.place);
+            for ((record_key, at, length), stored) in frame.records.iter().zip(&changes.records) {
+                assert_eq!(*record_key, stored.key);
                 assert!(bytes[*at as usize..][..*length] == *stored.joined());
             }
         }

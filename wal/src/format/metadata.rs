@@ -33,7 +33,7 @@ pub(crate) enum MetadataKey {
     /// [`StreamHead`] of a stream.
     Head(u32),
     /// The value and name of a persistent counter.
-    Tally(u32),
+    Counter(u32),
     /// The request keys of a group, by its first sequence. See the `dedup` module.
     Keys(u64),
 }
@@ -48,13 +48,14 @@ impl MetadataKey {
             Self::Progress(id) => (b'p', id),
             Self::Stream(id) => (b's', id),
             Self::Head(id) => (b'h', id),
-            Self::Tally(id) => (b't', id),
+            Self::Counter(id) => (b't', id),
             Self::Keys(sequence) => {
                 let mut bytes = vec![KEYS];
                 bytes.extend_from_slice(&sequence.to_be_bytes());
                 return bytes;
             }
         };
+
         let mut bytes = vec![kind];
         bytes.extend_from_slice(&number.to_be_bytes());
         bytes
@@ -74,7 +75,7 @@ impl MetadataKey {
             b'p' => Self::Progress(number),
             b's' => Self::Stream(number),
             b'h' => Self::Head(number),
-            b't' => Self::Tally(number),
+            b't' => Self::Counter(number),
             _ => return None,
         })
     }
@@ -125,7 +126,7 @@ pub(crate) struct QueueProgress {
     pub(crate) cursor: u64,
     /// All records below this were dispatched. Those from the cursor up to here are redelivered
     /// after a restart.
-    pub(crate) handed: u64,
+    pub(crate) dispatched: u64,
     /// All accepted items, and the delivered and dropped items below the cursor.
     pub(crate) ledger: QueueLedger,
     /// The totals below the cursor, per stream.
@@ -171,16 +172,18 @@ impl StreamHead {
 impl QueueProgress {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = FieldWriter::default();
-        writer.u64(self.cursor).u64(self.handed);
+        writer.u64(self.cursor).u64(self.dispatched);
         writer.u64(self.ledger.accepted).u64(self.ledger.delivered);
         writer.u32(self.ledger.dropped.len() as u32);
         for (reason, items) in &self.ledger.dropped {
             writer.bytes(reason.as_bytes()).u64(*items);
         }
+
         writer.u32(self.below.len() as u32);
         for (stream, counts) in &self.below {
             writer.u32(*stream).counts(*counts);
         }
+
         for range in &self.acked {
             writer.u64(range.first).u64(range.last);
             writer.u32(range.dropped.len() as u32);
@@ -195,7 +198,7 @@ impl QueueProgress {
         let mut reader = FieldReader(bytes);
         let mut progress = Self {
             cursor: reader.u64()?,
-            handed: reader.u64()?,
+            dispatched: reader.u64()?,
             ..Self::default()
         };
         progress.ledger.accepted = reader.u64()?;
@@ -204,11 +207,14 @@ impl QueueProgress {
             let reason = reader.text()?.into();
             progress.ledger.dropped.insert(reason, reader.u64()?);
         }
+
         for _ in 0..reader.u32()? {
             progress.below.push((reader.u32()?, reader.counts()?));
         }
+
         while !reader.0.is_empty() {
-            let (first, last) = (reader.u64()?, reader.u64()?);
+            let first = reader.u64()?;
+            let last = reader.u64()?;
             let mut dropped = Vec::new();
             for _ in 0..reader.u32()? {
                 dropped.push((reader.text()?.into(), reader.u64()?));
@@ -223,13 +229,13 @@ impl QueueProgress {
     }
 }
 
-pub(crate) fn encode_tally(name: &str, count: u64) -> Vec<u8> {
+pub(crate) fn encode_counter(name: &str, count: u64) -> Vec<u8> {
     let mut writer = FieldWriter::default();
     writer.u64(count).bytes(name.as_bytes());
     writer.0
 }
 
-pub(crate) fn decode_tally(bytes: &[u8]) -> Option<(String, u64)> {
+pub(crate) fn decode_counter(bytes: &[u8]) -> Option<(String, u64)> {
     let mut reader = FieldReader(bytes);
     let count = reader.u64()?;
     Some((reader.text()?.to_owned(), count))
@@ -273,7 +279,7 @@ mod tests {
         };
         let progress = QueueProgress {
             cursor: 7,
-            handed: 8,
+            dispatched: 8,
             ledger,
             below: vec![(1, counts)],
             acked: Vec::new(),
@@ -288,12 +294,12 @@ mod tests {
             );
         }
 
-        let clock = IdAllocator {
+        let next_ids = IdAllocator {
             sequence: 1 << 40,
             queue: 2,
             stream: 3,
         };
-        assert_eq!(IdAllocator::decode(&clock.encode()), Some(clock));
+        assert_eq!(IdAllocator::decode(&next_ids.encode()), Some(next_ids));
         let head = StreamHead {
             sequence: 5,
             total: counts,
@@ -312,7 +318,7 @@ mod tests {
             MetadataKey::Progress(2),
             MetadataKey::Stream(3),
             MetadataKey::Head(4),
-            MetadataKey::Tally(5),
+            MetadataKey::Counter(5),
             MetadataKey::Keys(1 << 40),
         ] {
             assert_eq!(MetadataKey::parse(&key.bytes()), Some(key));

@@ -49,14 +49,14 @@ impl RecordKey {
         Self { stream, sequence }
     }
 
-    pub(crate) fn key(self) -> [u8; 12] {
+    pub(crate) fn to_bytes(self) -> [u8; 12] {
         let mut key = [0; 12];
         key[..4].copy_from_slice(&self.stream.to_be_bytes());
         key[4..].copy_from_slice(&self.sequence.to_be_bytes());
         key
     }
 
-    pub(crate) fn from_key(key: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(key: &[u8]) -> Option<Self> {
         let (stream, sequence) = key.split_first_chunk::<4>()?;
         Some(Self {
             stream: u32::from_be_bytes(*stream),
@@ -78,7 +78,7 @@ pub(crate) struct UnsequencedRecord {
 /// A record with a position, either sealed by the writer or read from disk.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredRecord {
-    pub(crate) place: RecordKey,
+    pub(crate) key: RecordKey,
     /// The header, the attributes, and the payload unless it is shared.
     value: Bytes,
     /// The payload if it is shared with the caller, and otherwise empty.
@@ -116,36 +116,40 @@ impl fmt::Display for DecodeError {
 impl UnsequencedRecord {
     /// Encodes a copy of a record.
     pub(crate) fn new(record: &Record) -> Self {
-        Self::of(record, &record.payload, Bytes::new())
+        Self::encode(record, &record.payload, Bytes::new())
     }
 
     /// Like [`UnsequencedRecord::new`], but does not copy a large payload.
     pub(crate) fn sharing(record: &Record) -> Self {
         if record.payload.len() >= LARGE {
-            Self::of(record, &[], record.payload.clone())
+            Self::encode(record, &[], record.payload.clone())
         } else {
             Self::new(record)
         }
     }
 
-    fn of(record: &Record, copied: &[u8], shared: Bytes) -> Self {
-        let (attributes, payload) = (record.attributes.len(), record.payload.len());
+    fn encode(record: &Record, copied: &[u8], shared: Bytes) -> Self {
+        let attributes_length = record.attributes.len();
+        let payload_length = record.payload.len();
         let accepted_ms = to_millis(record.accepted_at);
-        let mut value = Vec::with_capacity(HEADER + attributes + copied.len());
+
+        let mut value = Vec::with_capacity(HEADER + attributes_length + copied.len());
         value.extend_from_slice(&[VERSION, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-        value.extend_from_slice(&(attributes as u32).to_le_bytes());
-        value.extend_from_slice(&(payload as u64).to_le_bytes());
+        value.extend_from_slice(&(attributes_length as u32).to_le_bytes());
+        value.extend_from_slice(&(payload_length as u64).to_le_bytes());
         value.extend_from_slice(&record.items.to_le_bytes());
         value.extend_from_slice(&accepted_ms.to_le_bytes());
         value.resize(HEADER, 0);
         value.extend_from_slice(&record.attributes);
         value.extend_from_slice(copied);
-        let body = crc32c::crc32c_append(crc32c::crc32c(&value[HEADER..]), &shared);
-        value[8..12].copy_from_slice(&body.to_le_bytes());
+
+        let body_checksum = crc32c::crc32c_append(crc32c::crc32c(&value[HEADER..]), &shared);
+        value[8..12].copy_from_slice(&body_checksum.to_le_bytes());
+
         Self {
             value,
             shared,
-            attributes,
+            attributes: attributes_length,
             items: record.items,
             accepted_ms,
         }
@@ -160,21 +164,23 @@ impl UnsequencedRecord {
     }
 
     /// Assigns the record's position after `previous`, in a stream whose totals were `before`.
-    pub(crate) fn seal(mut self, place: RecordKey, previous: u64, before: Counts) -> StoredRecord {
+    pub(crate) fn seal(mut self, key: RecordKey, previous: u64, before: Counts) -> StoredRecord {
         let counts = self.counts();
         let total = before + counts;
-        for (at, number) in [
+        for (offset, number) in [
             (40, previous),
             (48, total.records),
             (56, total.items),
             (64, total.bytes),
         ] {
-            self.value[at..at + 8].copy_from_slice(&number.to_le_bytes());
+            self.value[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
         }
-        let sum = header_checksum(place, &self.value);
-        self.value[4..8].copy_from_slice(&sum.to_le_bytes());
+
+        let checksum = header_checksum(key, &self.value);
+        self.value[4..8].copy_from_slice(&checksum.to_le_bytes());
+
         StoredRecord {
-            place,
+            key,
             value: Bytes::from(self.value),
             shared: self.shared,
             attributes: self.attributes,
@@ -187,40 +193,42 @@ impl UnsequencedRecord {
 }
 
 impl StoredRecord {
-    /// Validates and decodes the value stored at `place`.
-    pub(crate) fn open(place: RecordKey, value: Bytes) -> Result<Self, DecodeError> {
+    /// Validates and decodes the value stored at `key`.
+    pub(crate) fn open(key: RecordKey, value: Bytes) -> Result<Self, DecodeError> {
         if value.len() < HEADER {
             return Err(DecodeError::Short);
         }
         if value[0] != VERSION {
             return Err(DecodeError::Version(value[0]));
         }
-        if number::<4>(&value, 4) != u64::from(header_checksum(place, &value)) {
+        if read_integer::<4>(&value, 4) != u64::from(header_checksum(key, &value)) {
             return Err(DecodeError::Header);
         }
-        let attributes = number::<4>(&value, 12);
-        let body = attributes.saturating_add(number::<8>(&value, 16));
-        if body != (value.len() - HEADER) as u64 {
+
+        let attributes = read_integer::<4>(&value, 12);
+        let body_length = attributes.saturating_add(read_integer::<8>(&value, 16));
+        if body_length != (value.len() - HEADER) as u64 {
             return Err(DecodeError::Short);
         }
-        if number::<4>(&value, 8) != u64::from(crc32c::crc32c(&value[HEADER..])) {
+        if read_integer::<4>(&value, 8) != u64::from(crc32c::crc32c(&value[HEADER..])) {
             return Err(DecodeError::Body);
         }
-        let items = number::<8>(&value, 24);
+
+        let items = read_integer::<8>(&value, 24);
         Ok(Self {
-            place,
+            key,
             attributes: attributes as usize,
-            accepted_ms: number::<8>(&value, 32),
+            accepted_ms: read_integer::<8>(&value, 32),
             counts: Counts {
                 records: 1,
                 items,
                 bytes: value.len() as u64,
             },
-            previous: number::<8>(&value, 40),
+            previous: read_integer::<8>(&value, 40),
             total: Counts {
-                records: number::<8>(&value, 48),
-                items: number::<8>(&value, 56),
-                bytes: number::<8>(&value, 64),
+                records: read_integer::<8>(&value, 48),
+                items: read_integer::<8>(&value, 56),
+                bytes: read_integer::<8>(&value, 64),
             },
             value,
             shared: Bytes::new(),
@@ -229,7 +237,7 @@ impl StoredRecord {
 
     /// The header checksum, which also covers the key and the body checksum.
     pub(crate) fn checksum(&self) -> u32 {
-        number::<4>(&self.value, 4) as u32
+        read_integer::<4>(&self.value, 4) as u32
     }
 
     /// The encoded length.
@@ -260,14 +268,14 @@ impl StoredRecord {
     }
 
     pub(crate) fn record(&self) -> Record {
-        let body = HEADER + self.attributes;
+        let payload_start = HEADER + self.attributes;
         Record {
             payload: if self.shared.is_empty() {
-                self.value.slice(body..)
+                self.value.slice(payload_start..)
             } else {
                 self.shared.clone()
             },
-            attributes: self.value.slice(HEADER..body),
+            attributes: self.value.slice(HEADER..payload_start),
             items: self.counts.items,
             accepted_at: from_millis(self.accepted_ms),
         }
@@ -286,15 +294,15 @@ pub(crate) fn from_millis(millis: u64) -> SystemTime {
 }
 
 /// Covers the key and the whole header except this checksum.
-fn header_checksum(place: RecordKey, value: &[u8]) -> u32 {
-    let sum = crc32c::crc32c_append(crc32c::crc32c(&place.key()), &value[..4]);
-    crc32c::crc32c_append(sum, &value[8..HEADER])
+fn header_checksum(key: RecordKey, value: &[u8]) -> u32 {
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&key.to_bytes()), &value[..4]);
+    crc32c::crc32c_append(checksum, &value[8..HEADER])
 }
 
-/// Reads `N` little-endian bytes at `at`, which must be within `value`.
-fn number<const N: usize>(value: &[u8], at: usize) -> u64 {
+/// Reads `N` little-endian bytes at `offset`, which must be within `value`.
+fn read_integer<const N: usize>(value: &[u8], offset: usize) -> u64 {
     let mut wide = [0; 8];
-    wide[..N].copy_from_slice(&value[at..at + N]);
+    wide[..N].copy_from_slice(&value[offset..offset + N]);
     u64::from_le_bytes(wide)
 }
 
@@ -340,8 +348,8 @@ mod tests {
             }
         );
         assert_eq!(opened.counts.bytes, (HEADER + 13) as u64);
-        assert_eq!(RecordKey::from_key(&PLACE.key()), Some(PLACE));
-        assert_eq!(RecordKey::from_key(b"short"), None);
+        assert_eq!(RecordKey::from_bytes(&PLACE.to_bytes()), Some(PLACE));
+        assert_eq!(RecordKey::from_bytes(b"short"), None);
     }
 
     #[test]
@@ -352,10 +360,8 @@ mod tests {
                 ..sealed().0
             };
             let seal = |draft: UnsequencedRecord| draft.seal(PLACE, 7, Counts::default());
-            let (copy, shared) = (
-                seal(UnsequencedRecord::new(&record)),
-                seal(UnsequencedRecord::sharing(&record)),
-            );
+            let copy = seal(UnsequencedRecord::new(&record));
+            let shared = seal(UnsequencedRecord::sharing(&record));
             assert!(shared.joined() == copy.joined() && shared.record() == record);
             assert_eq!((shared.counts, shared.bytes()), (copy.counts, copy.bytes()));
             let payload = shared.record().payload;

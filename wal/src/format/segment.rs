@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use crate::format::frame::{BLOCK, DecodedFrame, FrameHeader, FrameLayout};
 
 /// The segment directory within the WAL directory.
-pub(crate) const FOLDER: &str = "segments";
+pub(crate) const DIRECTORY: &str = "segments";
 
 const EXTENSION: &str = ".segment";
 
@@ -28,7 +28,7 @@ pub(crate) struct SegmentName {
 }
 
 impl SegmentName {
-    pub(crate) fn draw(number: u64) -> Self {
+    pub(crate) fn with_random_salt(number: u64) -> Self {
         // Never zero, because unwritten blocks contain zeros.
         let salt = RandomState::new().hash_one(number) | 1;
         Self { number, salt }
@@ -36,11 +36,11 @@ impl SegmentName {
 
     fn parse(name: &str) -> Option<Self> {
         let (number, salt) = name.strip_suffix(EXTENSION)?.split_once('-')?;
-        let found = Self {
+        let parsed = Self {
             number: number.parse().ok()?,
             salt: u64::from_str_radix(salt, 16).ok()?,
         };
-        found.path().ends_with(name).then_some(found)
+        parsed.path().ends_with(name).then_some(parsed)
     }
 
     pub(crate) fn number(self) -> u64 {
@@ -50,16 +50,17 @@ impl SegmentName {
     /// The path relative to the WAL directory.
     pub(crate) fn path(self) -> PathBuf {
         let Self { number, salt } = self;
-        Path::new(FOLDER).join(format!("{number:08}-{salt:016x}{EXTENSION}"))
+        Path::new(DIRECTORY).join(format!("{number:08}-{salt:016x}{EXTENSION}"))
     }
 }
 
 /// Lists a WAL's segments, oldest first.
-pub(crate) fn list(log: &Path) -> io::Result<Vec<SegmentName>> {
-    let entries = match fs::read_dir(log.join(FOLDER)) {
+pub(crate) fn list(wal_path: &Path) -> io::Result<Vec<SegmentName>> {
+    let entries = match fs::read_dir(wal_path.join(DIRECTORY)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut names = Vec::new();
     for entry in entries {
         names.extend(entry?.file_name().to_str().and_then(SegmentName::parse));
@@ -77,18 +78,19 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Creates a segment of `bytes` bytes, recycling the file of `old` if given. The directory must
+    /// Creates a segment of `bytes` bytes, recycling the file of `recycled` if given. The directory must
     /// be fsynced before the first write.
-    pub(crate) fn begin(
-        log: &Path,
+    pub(crate) fn create(
+        wal_path: &Path,
         name: SegmentName,
-        old: Option<SegmentName>,
+        recycled: Option<SegmentName>,
         bytes: u64,
     ) -> io::Result<Self> {
-        let path = log.join(name.path());
-        if let Some(old) = old {
-            fs::rename(log.join(old.path()), &path)?;
+        let path = wal_path.join(name.path());
+        if let Some(recycled) = recycled {
+            fs::rename(wal_path.join(recycled.path()), &path)?;
         }
+
         let mut options = File::options();
         let file = options
             .write(true)
@@ -99,7 +101,8 @@ impl SegmentWriter {
         if file.metadata()?.len() > bytes {
             file.set_len(bytes)?;
         }
-        reserve(&file, bytes);
+
+        preallocate_file(&file, bytes);
         set_direct(&file, true);
         Ok(Self { file, name, end: 0 })
     }
@@ -107,14 +110,16 @@ impl SegmentWriter {
     /// Resumes writing at `end`. The frames at the offsets `torn` are erased, because new frames
     /// reuse their numbers.
     pub(crate) fn resume(
-        log: &Path,
+        wal_path: &Path,
         name: SegmentName,
         end: u64,
         torn: &[u64],
     ) -> io::Result<Self> {
-        let file = File::options().write(true).open(log.join(name.path()))?;
-        for at in torn {
-            file.write_all_at(&[0; BLOCK], *at)?;
+        let file = File::options()
+            .write(true)
+            .open(wal_path.join(name.path()))?;
+        for offset in torn {
+            file.write_all_at(&[0; BLOCK], *offset)?;
         }
         file.sync_data()?;
         set_direct(&file, true);
@@ -137,13 +142,13 @@ impl SegmentWriter {
         staging: &mut Vec<u8>,
     ) -> io::Result<()> {
         let mut slices = layout.slices(self.name.salt, header, staging);
-        let mut left = &mut slices[..];
-        while !left.is_empty() {
-            match rustix::io::pwritev(&self.file, left, self.end) {
+        let mut remaining = &mut slices[..];
+        while !remaining.is_empty() {
+            match rustix::io::pwritev(&self.file, remaining, self.end) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     self.end += written as u64;
-                    IoSlice::advance_slices(&mut left, written);
+                    IoSlice::advance_slices(&mut remaining, written);
                 }
                 Err(Errno::INTR) => {}
                 // The device's blocks are larger than `BLOCK`. Nothing was written.
@@ -162,12 +167,12 @@ impl SegmentWriter {
 /// Preallocates the file, so that progress can still be written after another process fills the
 /// disk. A failure surfaces on a later write.
 #[cfg(target_os = "linux")]
-fn reserve(file: &File, bytes: u64) {
+fn preallocate_file(file: &File, bytes: u64) {
     let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
 }
 
 #[cfg(not(target_os = "linux"))]
-fn reserve(_: &File, _: u64) {}
+fn preallocate_file(_: &File, _: u64) {}
 
 /// Switches direct I/O on or off, and returns whether that changed anything. It is only an
 /// optimisation.
@@ -194,8 +199,8 @@ pub(crate) struct SegmentReader {
 }
 
 impl SegmentReader {
-    pub(crate) fn open(log: &Path, name: SegmentName) -> io::Result<Self> {
-        let file = File::open(log.join(name.path()))?;
+    pub(crate) fn open(wal_path: &Path, name: SegmentName) -> io::Result<Self> {
+        let file = File::open(wal_path.join(name.path()))?;
         let length = file.metadata()?.len();
         Ok(Self { file, name, length })
     }
@@ -207,31 +212,35 @@ impl SegmentReader {
     /// The frames and their offsets, with `None` for a frame whose index is corrupt. After
     /// corruption, every block is checked for a frame.
     pub(crate) fn frames(&self) -> io::Result<Vec<(u64, Option<DecodedFrame>)>> {
-        let (mut frames, mut at) = (Vec::new(), 0);
-        while at < self.length {
-            let block = self.read(at, BLOCK)?;
+        let mut frames = Vec::new();
+        let mut offset = 0;
+        while offset < self.length {
+            let block = self.read(offset, BLOCK)?;
             let Some(end) = DecodedFrame::index_end(&block, self.name.salt) else {
-                at += BLOCK as u64;
+                offset += BLOCK as u64;
                 continue;
             };
+
             let frame = match block.get(..end) {
                 Some(index) => DecodedFrame::decode(index),
-                None => DecodedFrame::decode(&self.read(at, end)?),
+                None => DecodedFrame::decode(&self.read(offset, end)?),
             };
             let length = frame.as_ref().map_or(BLOCK as u64, |frame| frame.length);
-            frames.push((at, frame));
-            at = at.saturating_add(length);
+            frames.push((offset, frame));
+            offset = offset.saturating_add(length);
         }
         Ok(frames)
     }
 
     /// Reads up to `length` bytes.
-    pub(crate) fn read(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; self.length.saturating_sub(at).min(length as u64) as usize];
-        self.file.read_exact_at(&mut bytes, at).map_err(|error| {
-            let file = self.name.path();
-            io::Error::other(format!("{} at byte {at}: {error}", file.display()))
-        })?;
+    pub(crate) fn read(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.length.saturating_sub(offset).min(length as u64) as usize];
+        self.file
+            .read_exact_at(&mut bytes, offset)
+            .map_err(|error| {
+                let file = self.name.path();
+                io::Error::other(format!("{} at byte {offset}: {error}", file.display()))
+            })?;
         Ok(bytes)
     }
 }
@@ -244,7 +253,7 @@ mod tests {
 
     fn append(segment: &mut SegmentWriter, number: u64) {
         let changes = AtomicWriteBatch {
-            notes: vec![(MetadataKey::Queue(1), vec![7; 5000])],
+            metadata: vec![(MetadataKey::Queue(1), vec![7; 5000])],
             ..AtomicWriteBatch::default()
         };
         let header = FrameHeader {
@@ -255,30 +264,34 @@ mod tests {
         segment.append(&layout, &header, &mut Vec::new()).unwrap();
     }
 
-    fn numbers(log: &Path, name: SegmentName) -> Vec<u64> {
-        let frames = SegmentReader::open(log, name).unwrap().frames().unwrap();
+    fn numbers(wal_path: &Path, name: SegmentName) -> Vec<u64> {
+        let frames = SegmentReader::open(wal_path, name)
+            .unwrap()
+            .frames()
+            .unwrap();
         let frames = frames.into_iter().map(|(_, frame)| frame.unwrap());
         frames.map(|frame| frame.header.number).collect()
     }
 
     #[test]
     fn recycled_file_exposes_no_old_frames() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = folder.path();
-        fs::create_dir(log.join(FOLDER)).unwrap();
-        let (old, new) = (SegmentName::draw(1), SegmentName::draw(2));
-        let mut segment = SegmentWriter::begin(log, old, None, 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal_path = directory.path();
+        fs::create_dir(wal_path.join(DIRECTORY)).unwrap();
+        let old = SegmentName::with_random_salt(1);
+        let new = SegmentName::with_random_salt(2);
+        let mut segment = SegmentWriter::create(wal_path, old, None, 1 << 20).unwrap();
         (1..=3).for_each(|number| append(&mut segment, number));
-        assert_eq!(numbers(log, old), [1, 2, 3]);
+        assert_eq!(numbers(wal_path, old), [1, 2, 3]);
 
-        let mut segment = SegmentWriter::begin(log, new, Some(old), 1 << 20).unwrap();
-        assert_eq!(numbers(log, new), []);
+        let mut segment = SegmentWriter::create(wal_path, new, Some(old), 1 << 20).unwrap();
+        assert_eq!(numbers(wal_path, new), []);
         set_direct(&segment.file, false);
         append(&mut segment, 4);
-        assert_eq!(numbers(log, new), [4]);
+        assert_eq!(numbers(wal_path, new), [4]);
         for foreign in ["notes.txt", "1-ff.segment", "x-y.segment"] {
-            fs::write(log.join(FOLDER).join(foreign), b"not ours").unwrap();
+            fs::write(wal_path.join(DIRECTORY).join(foreign), b"not ours").unwrap();
         }
-        assert_eq!(list(log).unwrap(), [new]);
+        assert_eq!(list(wal_path).unwrap(), [new]);
     }
 }

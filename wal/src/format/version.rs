@@ -12,36 +12,37 @@ use crate::format::metadata::FORMAT;
 const FILE: &str = "format";
 
 /// The text before the version number.
-const BEFORE: &str = "corten log, format ";
+const PREFIX: &str = "corten log, format ";
 
 /// Refuses a WAL of a newer format. If the file is missing or unreadable, the version in the
 /// store's metadata applies.
 pub(crate) fn check(path: &Path) -> Result<Option<u32>, OpenError> {
-    let found = read(path);
-    match found {
-        Some(found) if found > FORMAT => Err(OpenError::NewerFormat {
-            found,
+    let version = read_version(path);
+    match version {
+        Some(version) if version > FORMAT => Err(OpenError::NewerFormat {
+            found: version,
             supported: FORMAT,
         }),
-        found => Ok(found),
+        version => Ok(version),
     }
 }
 
-fn read(path: &Path) -> Option<u32> {
+fn read_version(path: &Path) -> Option<u32> {
     let text = fs::read_to_string(path.join(FILE)).ok()?;
-    text.strip_prefix(BEFORE)?.trim_end().parse().ok()
+    text.strip_prefix(PREFIX)?.trim_end().parse().ok()
 }
 
 /// Writes the file, unless it is up to date.
 pub(crate) fn write(path: &Path) -> io::Result<()> {
-    if read(path) == Some(FORMAT) {
+    if read_version(path) == Some(FORMAT) {
         return Ok(());
     }
-    let beside = path.join("format.new");
-    let mut file = File::create(&beside)?;
-    writeln!(file, "{BEFORE}{FORMAT}")?;
+
+    let temporary_path = path.join("format.new");
+    let mut file = File::create(&temporary_path)?;
+    writeln!(file, "{PREFIX}{FORMAT}")?;
     file.sync_all()?;
-    fs::rename(beside, path.join(FILE))
+    fs::rename(temporary_path, path.join(FILE))
 }
 
 #[cfg(test)]
@@ -50,20 +51,20 @@ mod tests {
 
     #[test]
     fn newer_format_is_refused_and_malformed_file_is_ignored() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(check(folder.path()), Ok(None));
-        write(folder.path()).unwrap();
-        assert_eq!(check(folder.path()), Ok(Some(FORMAT)));
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(check(directory.path()), Ok(None));
+        write(directory.path()).unwrap();
+        assert_eq!(check(directory.path()), Ok(Some(FORMAT)));
         for text in ["", "nonsense", "corten log, format x\n"] {
-            fs::write(folder.path().join(FILE), text).unwrap();
-            assert_eq!(check(folder.path()), Ok(None), "{text}");
+            fs::write(directory.path().join(FILE), text).unwrap();
+            assert_eq!(check(directory.path()), Ok(None), "{text}");
         }
         fs::write(
-            folder.path().join(FILE),
-            format!("{BEFORE}{}\n", FORMAT + 1),
+            directory.path().join(FILE),
+            format!("{PREFIX}{}\n", FORMAT + 1),
         )
         .unwrap();
-        let refused = check(folder.path()).unwrap_err();
+        let refused = check(directory.path()).unwrap_err();
         assert_eq!(
             refused,
             OpenError::NewerFormat {

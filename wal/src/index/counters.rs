@@ -46,7 +46,7 @@ impl CounterCell {
     }
 
     /// Reverts the increment of a group that was not written.
-    pub(crate) fn take_back(&self, count: u64) {
+    pub(crate) fn roll_back(&self, count: u64) {
         self.count.fetch_sub(count, Ordering::Relaxed);
         self.mark_dirty();
     }
@@ -98,7 +98,7 @@ impl PersistentCounters {
     }
 
     /// Marks all on-disk values as unknown, so that they are written again.
-    pub(crate) fn forget_written(&mut self) {
+    pub(crate) fn mark_all_dirty(&mut self) {
         for (_, cell, written) in &mut self.cells {
             *written = UNKNOWN;
             cell.mark_dirty();
@@ -106,9 +106,10 @@ impl PersistentCounters {
     }
 
     fn insert(&mut self, number: u32, name: &str, count: u64) -> Arc<CounterCell> {
-        if let Some(at) = self.by_name.get(name) {
-            return self.cells[*at].1.clone();
+        if let Some(index) = self.by_name.get(name) {
+            return self.cells[*index].1.clone();
         }
+
         let block = self.cells.len() / BLOCK;
         self.dirty.resize_with(block + 1, Arc::default);
         let cell = Arc::new(CounterCell {
@@ -116,6 +117,7 @@ impl PersistentCounters {
             count: AtomicU64::new(count),
             dirty: self.dirty[block].clone(),
         });
+
         self.by_name.insert(name.into(), self.cells.len());
         self.cells.push((number, cell.clone(), count));
         cell
@@ -135,10 +137,10 @@ mod tests {
             assert!(counters.changed().is_empty());
             cell.add(5);
             assert_eq!(counters.changed(), [(number, &*cell.name, 5)]);
-            cell.take_back(2);
+            cell.roll_back(2);
             assert_eq!(counters.changed(), [(number, &*cell.name, 3)]);
         }
-        counters.forget_written();
+        counters.mark_all_dirty();
         assert_eq!(counters.changed().len(), cells.len());
     }
 }

@@ -17,25 +17,25 @@ pub(crate) struct StreamCursors(Vec<(u32, StreamCursor)>);
 
 impl StreamCursors {
     pub(crate) fn get(&self, stream: &u32) -> Option<&StreamCursor> {
-        let at = self.search(*stream).ok()?;
-        Some(&self.0[at].1)
+        let index = self.search(*stream).ok()?;
+        Some(&self.0[index].1)
     }
 
     pub(crate) fn get_mut(&mut self, stream: &u32) -> Option<&mut StreamCursor> {
-        let at = self.search(*stream).ok()?;
-        Some(&mut self.0[at].1)
+        let index = self.search(*stream).ok()?;
+        Some(&mut self.0[index].1)
     }
 
     /// The cursor in a stream, which is created at the start of the stream if necessary.
     pub(crate) fn get_or_insert(&mut self, stream: u32) -> &mut StreamCursor {
-        let at = self.search(stream).unwrap_or_else(|at| {
+        let index = self.search(stream).unwrap_or_else(|index| {
             if self.0.is_empty() {
                 self.0.reserve_exact(1);
             }
-            self.0.insert(at, (stream, StreamCursor::default()));
-            at
+            self.0.insert(index, (stream, StreamCursor::default()));
+            index
         });
-        &mut self.0[at].1
+        &mut self.0[index].1
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &u32> {
@@ -50,8 +50,8 @@ impl StreamCursors {
         self.0.iter_mut().map(|(stream, cursor)| (&*stream, cursor))
     }
 
-    pub(crate) fn retain(&mut self, is_kept: impl Fn(&u32) -> bool) {
-        self.0.retain(|(stream, _)| is_kept(stream));
+    pub(crate) fn retain(&mut self, predicate: impl Fn(&u32) -> bool) {
+        self.0.retain(|(stream, _)| predicate(stream));
     }
 
     fn search(&self, stream: u32) -> Result<usize, usize> {

@@ -52,9 +52,9 @@ pub(crate) struct Deduplicator {
     keys_max: usize,
     age_ms: u64,
     /// The number of expired keys that are still on disk.
-    stale: usize,
+    stale_keys: usize,
     /// The first group that has not expired.
-    from: u64,
+    first_live_sequence: u64,
 }
 
 impl Deduplicator {
@@ -68,33 +68,36 @@ impl Deduplicator {
 
     /// Loads the window from a store. A failure only causes a few duplicates, so it does not
     /// prevent opening the WAL.
-    pub(crate) fn of(store: &RocksStore, options: &Options) -> Self {
-        let mut once = Self::new(options);
+    pub(crate) fn load(store: &RocksStore, options: &Options) -> Self {
+        let mut deduplicator = Self::new(options);
         match store.request_keys() {
-            Ok(keys) => once.restore(&keys, to_millis(SystemTime::now())),
+            Ok(keys) => deduplicator.restore(&keys, to_millis(SystemTime::now())),
             Err(error) => tracing::warn!(
                 reason = error.message,
                 "failed to load request keys; retries of requests from before the restart are \
                  not deduplicated"
             ),
         }
-        once
+        deduplicator
     }
 
     /// Restores the window from entries sorted by first sequence. They are read newest first, so
     /// that a key that expired and was added again has its newer time.
-    pub(crate) fn restore(&mut self, notes: &[(u64, Vec<u8>)], now_ms: u64) {
-        for (sequence, note) in notes.iter().rev() {
-            let Some((at_ms, mut keys)) = decode(note) else {
+    pub(crate) fn restore(&mut self, metadata: &[(u64, Vec<u8>)], now_ms: u64) {
+        for (sequence, value) in metadata.iter().rev() {
+            let Some((at_ms, mut keys)) = decode(value) else {
                 // This only causes a few duplicates.
                 tracing::warn!(sequence, "failed to decode the request keys of a group");
                 continue;
             };
-            let old = now_ms.saturating_sub(at_ms) > self.age_ms;
-            if old || self.keys.len() + keys.len() > self.keys_max {
-                (self.stale, self.from) = (STALE_KEYS_MIN.max(self.keys_max), sequence + 1);
+
+            let is_expired = now_ms.saturating_sub(at_ms) > self.age_ms;
+            if is_expired || self.keys.len() + keys.len() > self.keys_max {
+                self.stale_keys = STALE_KEYS_MIN.max(self.keys_max);
+                self.first_live_sequence = sequence + 1;
                 return;
             }
+
             keys.retain(|key| self.keys.insert(*key));
             self.written.push_front(GroupKeys {
                 sequence: *sequence,
@@ -105,17 +108,17 @@ impl Deduplicator {
     }
 
     /// Whether a key is in the window or in the group being built.
-    pub(crate) fn knows(&self, key: RequestKey) -> bool {
+    pub(crate) fn contains(&self, key: RequestKey) -> bool {
         self.keys.contains(&key.0)
     }
 
     /// Adds a key for the group being built.
-    pub(crate) fn enter(&mut self, key: Option<RequestKey>) {
+    pub(crate) fn insert(&mut self, key: Option<RequestKey>) {
         self.keys.extend(key.map(|key| key.0));
     }
 
     /// Removes the keys of a group that was not written.
-    pub(crate) fn take_back(&mut self, keys: &[u128]) {
+    pub(crate) fn roll_back(&mut self, keys: &[u128]) {
         for key in keys {
             self.keys.remove(key);
         }
@@ -134,14 +137,15 @@ impl Deduplicator {
     }
 
     /// Expires keys beyond the age and count limits.
-    pub(crate) fn forget(&mut self, now_ms: u64) {
+    pub(crate) fn evict_expired(&mut self, now_ms: u64) {
         while let Some(first) = self.written.front() {
-            let old = now_ms.saturating_sub(first.at_ms) > self.age_ms;
-            if !old && self.keys.len() <= self.keys_max {
+            let is_expired = now_ms.saturating_sub(first.at_ms) > self.age_ms;
+            if !is_expired && self.keys.len() <= self.keys_max {
                 return;
             }
-            self.stale += first.keys.len();
-            self.from = first.sequence + 1;
+
+            self.stale_keys += first.keys.len();
+            self.first_live_sequence = first.sequence + 1;
             for key in &first.keys {
                 self.keys.remove(key);
             }
@@ -150,13 +154,14 @@ impl Deduplicator {
     }
 
     /// The sequence below which entries should be deleted from disk, once there are enough of them.
-    pub(crate) fn due(&mut self) -> Option<u64> {
-        let enough = (self.keys_max / STALE_PART).max(STALE_KEYS_MIN);
-        if self.stale < enough && !(self.stale > 0 && self.written.is_empty()) {
+    pub(crate) fn take_trim_point(&mut self) -> Option<u64> {
+        let threshold = (self.keys_max / STALE_PART).max(STALE_KEYS_MIN);
+        if self.stale_keys < threshold && !(self.stale_keys > 0 && self.written.is_empty()) {
             return None;
         }
-        self.stale = 0;
-        Some(self.from)
+
+        self.stale_keys = 0;
+        Some(self.first_live_sequence)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -171,16 +176,16 @@ impl Deduplicator {
 
 /// Encodes a group's time and keys, little endian.
 pub(crate) fn encode(at_ms: u64, keys: &[u128]) -> Vec<u8> {
-    let mut note = Vec::with_capacity(8 + keys.len() * 16);
-    note.extend_from_slice(&at_ms.to_le_bytes());
+    let mut value = Vec::with_capacity(8 + keys.len() * 16);
+    value.extend_from_slice(&at_ms.to_le_bytes());
     for key in keys {
-        note.extend_from_slice(&key.to_le_bytes());
+        value.extend_from_slice(&key.to_le_bytes());
     }
-    note
+    value
 }
 
-fn decode(note: &[u8]) -> Option<(u64, Vec<u128>)> {
-    let (at_ms, keys) = note.split_first_chunk::<8>()?;
+fn decode(value: &[u8]) -> Option<(u64, Vec<u128>)> {
+    let (at_ms, keys) = value.split_first_chunk::<8>()?;
     let (keys, rest) = keys.as_chunks::<16>();
     let keys = keys.iter().map(|key| u128::from_le_bytes(*key)).collect();
     rest.is_empty()
@@ -199,70 +204,74 @@ mod tests {
         }
     }
 
-    fn add(once: &mut Deduplicator, sequence: u64, at_ms: u64, keys: &[u128]) {
+    fn add(deduplicator: &mut Deduplicator, sequence: u64, at_ms: u64, keys: &[u128]) {
         for key in keys {
-            assert!(!once.knows(RequestKey(*key)));
-            once.enter(Some(RequestKey(*key)));
+            assert!(!deduplicator.contains(RequestKey(*key)));
+            deduplicator.insert(Some(RequestKey(*key)));
         }
-        once.publish(sequence, at_ms, keys.to_vec());
-        once.forget(at_ms);
+        deduplicator.publish(sequence, at_ms, keys.to_vec());
+        deduplicator.evict_expired(at_ms);
     }
 
     #[test]
     fn the_window_is_bounded_by_age_and_by_count() {
-        let mut once = window(4, 100);
-        add(&mut once, 1, 10, &[1, 2]);
-        add(&mut once, 5, 20, &[3, 4]);
-        assert!(once.knows(RequestKey(1)));
-        add(&mut once, 9, 30, &[5]);
-        assert_eq!(once.len(), 3, "the oldest group is evicted");
-        assert!(!once.knows(RequestKey(1)), "it has expired");
-        once.enter(Some(RequestKey(1)));
-        once.take_back(&[1]);
-        assert!(!once.knows(RequestKey(1)));
-        once.forget(130);
-        assert!(!once.knows(RequestKey(3)), "older than 100 ms");
-        assert!(once.knows(RequestKey(5)), "exactly 100 ms old");
+        let mut deduplicator = window(4, 100);
+        add(&mut deduplicator, 1, 10, &[1, 2]);
+        add(&mut deduplicator, 5, 20, &[3, 4]);
+        assert!(deduplicator.contains(RequestKey(1)));
+        add(&mut deduplicator, 9, 30, &[5]);
+        assert_eq!(deduplicator.len(), 3, "the oldest group is evicted");
+        assert!(!deduplicator.contains(RequestKey(1)), "it has expired");
+        deduplicator.insert(Some(RequestKey(1)));
+        deduplicator.roll_back(&[1]);
+        assert!(!deduplicator.contains(RequestKey(1)));
+        deduplicator.evict_expired(130);
+        assert!(!deduplicator.contains(RequestKey(3)), "older than 100 ms");
+        assert!(deduplicator.contains(RequestKey(5)), "exactly 100 ms old");
     }
 
     #[test]
     fn expired_keys_are_deleted_in_batches() {
-        let mut once = window(20_000, 100);
-        add(&mut once, 1, 0, &(0..2000).collect::<Vec<_>>());
-        add(&mut once, 7, 50, &(2000..4000).collect::<Vec<_>>());
-        assert_eq!(once.due(), None);
-        once.forget(101);
-        assert_eq!(once.due(), None, "2000 of 20000 keys are too few");
-        once.forget(500);
-        assert_eq!(once.due(), Some(8));
-        assert_eq!(once.due(), None);
-        assert_eq!((once.len(), once.written.len()), (0, 0));
+        let mut deduplicator = window(20_000, 100);
+        add(&mut deduplicator, 1, 0, &(0..2000).collect::<Vec<_>>());
+        add(&mut deduplicator, 7, 50, &(2000..4000).collect::<Vec<_>>());
+        assert_eq!(deduplicator.take_trim_point(), None);
+        deduplicator.evict_expired(101);
+        assert_eq!(
+            deduplicator.take_trim_point(),
+            None,
+            "2000 of 20000 keys are too few"
+        );
+        deduplicator.evict_expired(500);
+        assert_eq!(deduplicator.take_trim_point(), Some(8));
+        assert_eq!(deduplicator.take_trim_point(), None);
+        assert_eq!((deduplicator.len(), deduplicator.written.len()), (0, 0));
     }
 
     #[test]
     fn entry_round_trips_and_truncation_is_detected() {
         let keys = vec![1, u128::MAX, 1 << 100];
-        let note = encode(77, &keys);
-        assert_eq!(decode(&note), Some((77, keys)));
-        for length in (0..note.len()).filter(|length| length % 16 != 8) {
-            assert_eq!(decode(&note[..length]), None, "truncated at {length}");
+        let value = encode(77, &keys);
+        assert_eq!(decode(&value), Some((77, keys)));
+        for length in (0..value.len()).filter(|length| length % 16 != 8) {
+            assert_eq!(decode(&value[..length]), None, "truncated at {length}");
         }
-        let torn = (9, note[..20].to_vec());
-        let mut once = window(10, 100);
-        once.restore(&[(3, note.clone()), torn.clone()], 80);
-        assert!(once.knows(RequestKey(u128::MAX)));
-        assert_eq!(once.due(), None);
+        let torn = (9, value[..20].to_vec());
+        let mut deduplicator = window(10, 100);
+        deduplicator.restore(&[(3, value.clone()), torn.clone()], 80);
+        assert!(deduplicator.contains(RequestKey(u128::MAX)));
+        assert_eq!(deduplicator.take_trim_point(), None);
         let mut late = window(10, 100);
-        late.restore(&[(3, note), torn], 500);
-        assert_eq!((late.len(), late.due()), (0, Some(4)));
+        late.restore(&[(3, value), torn], 500);
+        assert_eq!((late.len(), late.take_trim_point()), (0, Some(4)));
     }
 
     #[test]
     fn readded_key_has_its_newer_time() {
-        let mut once = window(3, 100);
-        once.restore(&[(1, encode(0, &[7, 8])), (5, encode(90, &[7]))], 95);
-        add(&mut once, 9, 150, &[1]);
-        assert!(once.knows(RequestKey(7)), "from 90 on");
-        assert!(!once.knows(RequestKey(8)), "it was too old");
+        let mut deduplicator = window(3, 100);
+        deduplicator.restore(&[(1, encode(0, &[7, 8])), (5, encode(90, &[7]))], 95);
+        add(&mut deduplicator, 9, 150, &[1]);
+        assert!(deduplicator.contains(RequestKey(7)), "from 90 on");
+        assert!(!deduplicator.contains(RequestKey(8)), "it was too old");
     }
 }

@@ -33,12 +33,12 @@ pub(crate) struct ReadRange {
 }
 
 /// Describes records that a queue could not read.
-fn missed(queue: &str, lost: Counts) -> Corruption {
-    let what = format!("records of {queue:?} were written but cannot be read back");
+fn describe_unreadable(queue: &str, lost: Counts) -> Corruption {
+    let description = format!("records of {queue:?} were written but cannot be read back");
     Corruption {
         records: Some(lost.records),
         items: Some(lost.items),
-        ..Corruption::new(None, what)
+        ..Corruption::new(None, description)
     }
 }
 
@@ -47,21 +47,23 @@ impl WalIndex {
     /// acknowledged.
     pub(crate) fn dispatch(&mut self, id: u32, stored: &StoredRecord) -> Option<DispatchedRecord> {
         let queue = self.queues.get_mut(&id)?;
-        let sequence = stored.place.sequence;
+        let sequence = stored.key.sequence;
         if sequence < queue.next {
             return None;
         }
-        let known = queue.window.known(sequence);
-        let lost = queue.read(stored, known);
-        let replayed = sequence < queue.handed_before;
+
+        let status = queue.window.status(sequence);
+        let lost = queue.read(stored, status);
+        let replayed = sequence < queue.dispatched_before_restart;
         let acked = queue.acked_before(sequence).cloned();
-        if replayed && known == SequenceStatus::New && acked.is_none() {
+        if replayed && status == SequenceStatus::New && acked.is_none() {
             queue.replayed += stored.counts.items;
         }
+
         if lost.records > 0 {
-            self.missed.push(Corruption {
+            self.unreported_corruptions.push(Corruption {
                 sequences: Some((stored.previous + 1, sequence - 1)),
-                ..missed(&queue.name, lost)
+                ..describe_unreadable(&queue.name, lost)
             });
             tracing::error!(
                 queue = &*queue.name,
@@ -72,7 +74,8 @@ impl WalIndex {
                 "committed records are unreadable; they are counted as dropped"
             );
         }
-        if known == SequenceStatus::Done {
+
+        if status == SequenceStatus::Done {
             return None;
         }
         if let Some(range) = acked {
@@ -81,8 +84,9 @@ impl WalIndex {
             self.ack(id, sequence, Outcome::Mixed { dropped: &dropped });
             return None;
         }
-        let first = sequence >= queue.handed;
-        queue.handed = queue.handed.max(sequence + 1);
+
+        let first = sequence >= queue.dispatched;
+        queue.dispatched = queue.dispatched.max(sequence + 1);
         Some(DispatchedRecord {
             sequence,
             record: stored.record(),
@@ -101,8 +105,8 @@ impl WalIndex {
             }
             let (stored, bytes) = queue.tail.pop()?;
             self.tails_bytes -= bytes;
-            if let Some(out) = self.dispatch(id, &stored) {
-                return Some(out);
+            if let Some(dispatched) = self.dispatch(id, &stored) {
+                return Some(dispatched);
             }
         }
     }
@@ -116,25 +120,32 @@ impl WalIndex {
     /// The range that a queue must read from disk next, starting no earlier than `after`. Returns
     /// `None` if its next record is, or will be, in its tail. Near the end of the backlog it
     /// enables the tail, so that new commits need not be read back.
-    pub(crate) fn reading(&mut self, id: u32, after: u64, tail_bytes: usize) -> Option<ReadRange> {
+    pub(crate) fn plan_read(
+        &mut self,
+        id: u32,
+        after: u64,
+        tail_bytes: usize,
+    ) -> Option<ReadRange> {
         let visible = self.visible;
         let queue = self.queues.get_mut(&id)?;
         let from = after.max(queue.next);
+
         if queue.tail.from().is_none() {
-            let streams = queue.below.iter();
-            let unread = streams.fold(0, |sum: u64, (id, place)| {
+            let streams = queue.cursors.iter();
+            let unread = streams.fold(0, |sum: u64, (id, cursor)| {
                 let total = self
                     .streams
                     .get(id)
                     .map_or(0, |stream| stream.head.total.bytes);
-                sum + total.saturating_sub(place.read.bytes)
+                sum + total.saturating_sub(cursor.read.bytes)
             });
             if unread <= tail_bytes as u64 / 2 {
                 queue.tail.turn_on(visible);
             }
         }
+
         let to = queue.tail.from().unwrap_or(visible);
-        let streams = queue.below.keys().copied().collect();
+        let streams = queue.cursors.keys().copied().collect();
         let bytes = READ_CHUNK_BYTES;
         (from < to).then_some(ReadRange {
             streams,
@@ -146,30 +157,34 @@ impl WalIndex {
 
     /// Called when the disk has been read up to `end`. Counts the records that a stream should have
     /// had below `end` as lost.
-    pub(crate) fn scanned(&mut self, id: u32, end: u64) {
+    pub(crate) fn finish_scan(&mut self, id: u32, end: u64) {
         let Some(queue) = self.queues.get_mut(&id) else {
             return;
         };
+
         let mut ends: Vec<(u64, u32, Counts)> = Vec::new();
-        for (stream, place) in queue.below.iter() {
+        for (stream, cursor) in queue.cursors.iter() {
             let Some(head) = self.streams.get(stream).map(|stream| stream.head) else {
                 continue;
             };
             // This also applies if the last record read belongs to another stream and comes after
             // it.
-            if head.sequence < end && place.read != head.total {
+            if head.sequence < end && cursor.read != head.total {
                 ends.push((head.sequence, *stream, head.total));
             }
         }
+
         ends.sort_unstable_by_key(|(sequence, ..)| *sequence);
         for (sequence, stream, total) in ends {
-            if let Some(lost) = queue.lose(stream, sequence, total) {
+            if let Some(lost) = queue.record_missing(stream, sequence, total) {
                 self.dirty.insert(id);
-                self.missed.push(missed(&queue.name, lost));
+                self.unreported_corruptions
+                    .push(describe_unreadable(&queue.name, lost));
             }
         }
+
         queue.next = queue.next.max(end);
-        self.passed_bytes += queue.pass();
+        self.passed_bytes += queue.advance_cursor();
     }
 
     /// Acknowledges a dispatched record. Returns `false` if it was already acknowledged.
@@ -180,6 +195,7 @@ impl WalIndex {
         let Some(passed) = queue.ack(sequence, outcome) else {
             return false;
         };
+
         self.passed_bytes += passed;
         self.dirty.insert(id);
         true

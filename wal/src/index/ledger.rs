@@ -55,29 +55,31 @@ impl Outcome<'_> {
     /// Splits `items` into delivered items and dropped items by reason. They always add up to
     /// `items`.
     pub(crate) fn split(self, items: u64) -> (u64, Dropped) {
-        let part = |reason: &str, count| match count {
+        let dropped_part = |reason: &str, count| match count {
             0 => Vec::new(),
             count => vec![(reason.into(), count)],
         };
+
         match self {
             Self::Delivered => (items, Vec::new()),
-            Self::Dropped { reason } => (0, part(reason, items)),
+            Self::Dropped { reason } => (0, dropped_part(reason, items)),
             Self::Partial {
                 delivered,
                 dropped,
                 reason,
             } => {
                 let delivered = delivered.min(items.saturating_sub(dropped));
-                (delivered, part(reason, items - delivered))
+                (delivered, dropped_part(reason, items - delivered))
             }
             Self::Mixed { dropped } => {
-                let (mut left, mut parts) = (items, Vec::with_capacity(dropped.len()));
+                let mut remaining = items;
+                let mut parts = Vec::with_capacity(dropped.len());
                 for (reason, count) in dropped {
-                    let count = left.min(*count);
-                    left -= count;
-                    parts.extend(part(reason, count));
+                    let count = remaining.min(*count);
+                    remaining -= count;
+                    parts.extend(dropped_part(reason, count));
                 }
-                (left, parts)
+                (remaining, parts)
             }
         }
     }
@@ -93,27 +95,30 @@ pub(crate) struct QueueLedger {
 
 impl QueueLedger {
     /// Records the outcome of a record.
-    pub(crate) fn count(&mut self, settled: &SlotOutcome) {
-        self.delivered += settled.delivered;
-        for (reason, items) in &settled.dropped {
+    pub(crate) fn count(&mut self, outcome: &SlotOutcome) {
+        self.delivered += outcome.delivered;
+        for (reason, items) in &outcome.dropped {
             self.drop_items(reason, *items);
         }
-        self.drop_items(CORRUPT_REASON, settled.lost);
+        self.drop_items(CORRUPT_REASON, outcome.lost);
     }
 
     pub(crate) fn drop_items(&mut self, reason: &str, items: u64) {
         if items == 0 {
             return;
         }
+
         let mut end = reason.len().min(REASON_BYTES_MAX);
         while !reason.is_char_boundary(end) {
             end -= 1;
         }
         let reason = if end == 0 { OTHER } else { &reason[..end] };
+
         if let Some(count) = self.dropped.get_mut(reason) {
             *count = count.saturating_add(items);
             return;
         }
+
         let name = if self.dropped.len() < REASONS_MAX {
             reason
         } else {

@@ -27,21 +27,21 @@ pub(crate) struct QueueState {
     /// Whether its records are evicted first when space runs out.
     pub(crate) is_orphaned: bool,
     /// The queue with which it shares its budget.
-    pub(crate) beside: Option<u32>,
+    pub(crate) sibling: Option<u32>,
     /// Whether it was opened since the WAL was opened.
     pub(crate) opened: bool,
     /// Whether it has a reader.
-    pub(crate) reader: bool,
+    pub(crate) has_reader: bool,
     /// Notified when there are new records.
     pub(crate) wake: Arc<Notify>,
     /// Its position in each of its streams.
-    pub(crate) below: StreamCursors,
+    pub(crate) cursors: StreamCursors,
     /// All of its records below this were dispatched.
     pub(crate) next: u64,
     /// All records below this were dispatched before the last restart.
-    pub(crate) handed_before: u64,
+    pub(crate) dispatched_before_restart: u64,
     /// All records below this were dispatched, in this run or an earlier one.
-    pub(crate) handed: u64,
+    pub(crate) dispatched: u64,
     /// A lower bound on the acceptance time of the records from `next` on.
     pub(crate) unread_ms: Option<u64>,
     /// Items dispatched more than once since the WAL was opened.
@@ -54,9 +54,9 @@ pub(crate) struct QueueState {
     acked_before: Vec<AckedRange>,
     pub(crate) tail: TailCache,
     /// The persisted ledger, which covers the records below the cursor.
-    pub(crate) kept: QueueLedger,
-    /// `kept` plus the acknowledgements above the cursor.
-    pub(crate) live: QueueLedger,
+    pub(crate) persisted_ledger: QueueLedger,
+    /// `persisted_ledger` plus the acknowledgements above the cursor.
+    pub(crate) live_ledger: QueueLedger,
 }
 
 impl QueueState {
@@ -71,22 +71,22 @@ impl QueueState {
             expendable_in: None,
             weight: 1,
             is_orphaned: false,
-            beside: None,
+            sibling: None,
             opened: false,
-            reader: false,
+            has_reader: false,
             wake: Arc::default(),
-            below: StreamCursors::default(),
+            cursors: StreamCursors::default(),
             next: sequence,
-            handed_before: 0,
-            handed: 0,
+            dispatched_before_restart: 0,
+            dispatched: 0,
             unread_ms: None,
             replayed: 0,
             delivered_bytes: 0,
             window: AckWindow::default(),
             acked_before: Vec::new(),
             tail,
-            kept: QueueLedger::default(),
-            live: QueueLedger::default(),
+            persisted_ledger: QueueLedger::default(),
+            live_ledger: QueueLedger::default(),
         }
     }
 
@@ -96,26 +96,28 @@ impl QueueState {
         let end = self.next;
         self.acked_before = progress.acked;
         self.acked_before.retain(|range| range.last < end);
+
         self.next = progress.cursor;
-        self.was_handed(progress.handed);
-        self.live = progress.ledger.clone();
-        self.kept = progress.ledger;
+        self.restore_dispatched(progress.dispatched);
+        self.live_ledger = progress.ledger.clone();
+        self.persisted_ledger = progress.ledger;
+
         for (stream, below) in progress.below {
-            if let Some(place) = self.below.get_mut(&stream) {
-                *place = StreamCursor { below, read: below };
+            if let Some(cursor) = self.cursors.get_mut(&stream) {
+                *cursor = StreamCursor { below, read: below };
             }
         }
         self.tail.turn_off();
     }
 
     /// Records that everything below `sequence` was dispatched before the restart.
-    pub(crate) fn was_handed(&mut self, sequence: u64) {
-        self.handed_before = self.handed_before.max(sequence);
-        self.handed = self.handed.max(sequence);
+    pub(crate) fn restore_dispatched(&mut self, sequence: u64) {
+        self.dispatched_before_restart = self.dispatched_before_restart.max(sequence);
+        self.dispatched = self.dispatched.max(sequence);
     }
 
     pub(crate) fn join(&mut self, stream: u32) {
-        self.below.get_or_insert(stream);
+        self.cursors.get_or_insert(stream);
     }
 
     /// All records below this are acknowledged.
@@ -125,7 +127,7 @@ impl QueueState {
 
     /// Whether the record with this sequence still has to be dispatched.
     pub(crate) fn is_wanted(&self, sequence: u64) -> bool {
-        sequence >= self.next && self.window.known(sequence) != SequenceStatus::Done
+        sequence >= self.next && self.window.status(sequence) != SequenceStatus::Done
     }
 
     /// Whether the next record is, or will be, in the tail.
@@ -137,8 +139,8 @@ impl QueueState {
     pub(crate) fn rewind(&mut self) -> usize {
         self.unread_ms = self.window.oldest_ms().or(self.unread_ms);
         self.next = self.cursor();
-        for (_, place) in self.below.iter_mut() {
-            place.read = place.below;
+        for (_, cursor) in self.cursors.iter_mut() {
+            cursor.read = cursor.below;
         }
         self.tail.turn_off()
     }
@@ -154,13 +156,14 @@ impl QueueState {
     }
 
     /// Advances past a record, and returns what is missing from its stream before it.
-    pub(crate) fn read(&mut self, stored: &StoredRecord, known: SequenceStatus) -> Counts {
-        let place = self.below.get_or_insert(stored.place.stream);
-        let slot = WindowSlot::new(stored, place.read);
-        place.read = stored.total;
-        self.next = stored.place.sequence + 1;
+    pub(crate) fn read(&mut self, stored: &StoredRecord, status: SequenceStatus) -> Counts {
+        let cursor = self.cursors.get_or_insert(stored.key.stream);
+        let slot = WindowSlot::new(stored, cursor.read);
+        cursor.read = stored.total;
+        self.next = stored.key.sequence + 1;
         self.unread_ms = Some(stored.accepted_ms);
-        if known != SequenceStatus::New {
+
+        if status != SequenceStatus::New {
             return Counts::default();
         }
         let lost = slot.lost;
@@ -169,24 +172,31 @@ impl QueueState {
     }
 
     /// Drops the unreadable end of a stream, and returns what was lost, if anything.
-    pub(crate) fn lose(&mut self, stream: u32, sequence: u64, total: Counts) -> Option<Counts> {
-        let place = self.below.get_or_insert(stream);
-        if place.read == total {
+    pub(crate) fn record_missing(
+        &mut self,
+        stream: u32,
+        sequence: u64,
+        total: Counts,
+    ) -> Option<Counts> {
+        let cursor = self.cursors.get_or_insert(stream);
+        if cursor.read == total {
             return None;
         }
-        let slot = WindowSlot::missing(stream, sequence, place.read, total);
-        place.read = total;
+
+        let slot = WindowSlot::missing(stream, sequence, cursor.read, total);
+        cursor.read = total;
         let lost = slot.lost;
         if !self.window.insert(slot) {
             return None;
         }
+
         tracing::error!(
             queue = &*self.name,
             records = lost.records,
             items = lost.items,
             "the last records of a stream are unreadable and are counted as dropped"
         );
-        self.live.drop_items(CORRUPT_REASON, lost.items);
+        self.live_ledger.drop_items(CORRUPT_REASON, lost.items);
         self.window.ack(sequence, Outcome::Delivered);
         Some(lost)
     }
@@ -194,23 +204,23 @@ impl QueueState {
     /// Acknowledges a record. Returns the bytes that the cursor passed, or `None` if it was already
     /// acknowledged.
     pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<u64> {
-        let settled = self.window.ack(sequence, outcome)?;
-        self.live.count(&settled);
-        self.delivered_bytes += settled.bytes;
-        Some(self.pass())
+        let slot_outcome = self.window.ack(sequence, outcome)?;
+        self.live_ledger.count(&slot_outcome);
+        self.delivered_bytes += slot_outcome.bytes;
+        Some(self.advance_cursor())
     }
 
     /// Advances the cursor past acknowledged records, and returns their bytes. A reader that was
     /// rewound to the cursor advances too, so that it does not dispatch them again.
-    pub(crate) fn pass(&mut self) -> u64 {
+    pub(crate) fn advance_cursor(&mut self) -> u64 {
         let mut bytes = 0;
-        while let Some((slot, settled)) = self.window.pass() {
-            self.kept.count(&settled);
-            let place = self.below.get_or_insert(slot.stream);
-            place.below = slot.total;
+        while let Some((slot, slot_outcome)) = self.window.pop_acked() {
+            self.persisted_ledger.count(&slot_outcome);
+            let cursor = self.cursors.get_or_insert(slot.stream);
+            cursor.below = slot.total;
             if self.next <= slot.sequence {
                 self.next = slot.sequence + 1;
-                place.read = slot.total;
+                cursor.read = slot.total;
             }
             bytes += slot.counts.bytes;
         }
@@ -231,6 +241,7 @@ impl QueueState {
             .acked_before
             .iter()
             .filter(|range| range.last >= unread);
+
         let mut ranges = self.window.acked_ranges();
         ranges.extend(restored.map(|range| AckedRange {
             first: range.first.max(unread),
@@ -242,13 +253,13 @@ impl QueueState {
     pub(crate) fn progress(&self) -> QueueProgress {
         QueueProgress {
             cursor: self.cursor(),
-            handed: self.handed,
+            dispatched: self.dispatched,
             acked: Vec::new(),
-            ledger: self.kept.clone(),
+            ledger: self.persisted_ledger.clone(),
             below: self
-                .below
+                .cursors
                 .iter()
-                .map(|(id, place)| (*id, place.below))
+                .map(|(id, cursor)| (*id, cursor.below))
                 .collect(),
         }
     }

@@ -17,55 +17,57 @@ const TRIM_PART: usize = 32;
 const TRIM_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Trimmer {
-    bytes: u64,
+    threshold_bytes: u64,
     /// The index's passed bytes at the last trim.
-    passed: u64,
-    last: Instant,
-    hurry: bool,
+    passed_bytes: u64,
+    last_trim_at: Instant,
+    is_forced: bool,
 }
 
 impl Trimmer {
     pub(crate) fn new(memtable_bytes: usize) -> Self {
-        let bytes = (memtable_bytes / TRIM_PART).max(1) as u64;
+        let threshold_bytes = (memtable_bytes / TRIM_PART).max(1) as u64;
         Self {
-            bytes,
-            passed: 0,
-            last: Instant::now(),
-            hurry: false,
+            threshold_bytes,
+            passed_bytes: 0,
+            last_trim_at: Instant::now(),
+            is_forced: false,
         }
     }
 
     /// Trims at the next opportunity, regardless of the amount.
-    pub(crate) fn hurry(&mut self) {
-        self.hurry = true;
+    pub(crate) fn force_next_trim(&mut self) {
+        self.is_forced = true;
     }
 
     /// The trims to write now.
-    pub(crate) fn due(&mut self, index: &WalIndex) -> Vec<(u32, u64, u64)> {
-        let passed = index.passed_bytes.saturating_sub(self.passed);
-        let late = passed > 0 && self.last.elapsed() >= TRIM_DELAY;
-        if passed < self.bytes && !late && !self.hurry {
+    pub(crate) fn take_due_trims(&mut self, index: &WalIndex) -> Vec<(u32, u64, u64)> {
+        let passed = index.passed_bytes.saturating_sub(self.passed_bytes);
+        let is_overdue = passed > 0 && self.last_trim_at.elapsed() >= TRIM_DELAY;
+        if passed < self.threshold_bytes && !is_overdue && !self.is_forced {
             return Vec::new();
         }
-        self.passed = index.passed_bytes;
-        self.last = Instant::now();
-        self.hurry = false;
+
+        self.passed_bytes = index.passed_bytes;
+        self.last_trim_at = Instant::now();
+        self.is_forced = false;
         index.trims()
     }
 
     /// When to trim if no group is written first.
     pub(crate) fn due_at(&self, index: &WalIndex) -> Option<Instant> {
-        (index.passed_bytes > self.passed).then(|| self.last + TRIM_DELAY)
+        (index.passed_bytes > self.passed_bytes).then(|| self.last_trim_at + TRIM_DELAY)
     }
 
     /// Records that the trims were written.
-    pub(crate) fn done(&self, index: &mut WalIndex, trims: &[(u32, u64, u64)]) {
+    pub(crate) fn record_trims(&self, index: &mut WalIndex, trims: &[(u32, u64, u64)]) {
         index.trims_done += trims.len() as u64;
         for (stream, _, to) in trims {
             if let Some(stream) = index.streams.get_mut(stream) {
                 stream.trimmed = *to;
             }
         }
+
         if !trims.is_empty() {
             index.untrimmed.retain(|id| {
                 let stream = index.streams.get(id);

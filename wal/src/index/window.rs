@@ -25,7 +25,7 @@ pub(crate) struct WindowSlot {
     pub(crate) lost: Counts,
     /// The stream's totals up to and including this record.
     pub(crate) total: Counts,
-    settled: Option<SlotOutcome>,
+    outcome: Option<SlotOutcome>,
 }
 
 /// The outcome of a slot, in items.
@@ -70,13 +70,13 @@ impl WindowSlot {
     /// A slot for a record. `read` is the stream's totals up to the previous record that was read.
     pub(crate) fn new(stored: &StoredRecord, read: Counts) -> Self {
         Self {
-            sequence: stored.place.sequence,
-            stream: stored.place.stream,
+            sequence: stored.key.sequence,
+            stream: stored.key.stream,
             accepted_ms: stored.accepted_ms,
             counts: stored.counts,
             lost: stored.before() - read,
             total: stored.total,
-            settled: None,
+            outcome: None,
         }
     }
 
@@ -89,7 +89,7 @@ impl WindowSlot {
             counts: Counts::default(),
             lost: total - read,
             total,
-            settled: None,
+            outcome: None,
         }
     }
 }
@@ -120,11 +120,11 @@ impl AckWindow {
 
     /// Inserts a slot in order. Returns false if it already exists.
     pub(crate) fn insert(&mut self, slot: WindowSlot) -> bool {
-        let place = self.find(slot.sequence);
-        if let Err(index) = place {
+        let position = self.find(slot.sequence);
+        if let Err(index) = position {
             self.slots.insert(index, slot);
         }
-        place.is_err()
+        position.is_err()
     }
 
     /// Appends a slot, which must have the highest sequence.
@@ -132,9 +132,9 @@ impl AckWindow {
         self.slots.push_back(slot);
     }
 
-    pub(crate) fn known(&self, sequence: u64) -> SequenceStatus {
+    pub(crate) fn status(&self, sequence: u64) -> SequenceStatus {
         match self.find(sequence) {
-            Ok(index) if self.slots[index].settled.is_none() => SequenceStatus::Open,
+            Ok(index) if self.slots[index].outcome.is_none() => SequenceStatus::Open,
             Ok(_) => SequenceStatus::Done,
             Err(index) if index == self.slots.len() => SequenceStatus::New,
             Err(_) => SequenceStatus::Done,
@@ -142,43 +142,45 @@ impl AckWindow {
     }
 
     /// The stream of a record that is dispatched and not acknowledged.
-    pub(crate) fn open(&self, sequence: u64) -> Option<u32> {
+    pub(crate) fn pending_stream(&self, sequence: u64) -> Option<u32> {
         let slot = &self.slots[self.find(sequence).ok()?];
-        slot.settled.is_none().then_some(slot.stream)
+        slot.outcome.is_none().then_some(slot.stream)
     }
 
     /// Acknowledges a slot. Returns `None` if it does not exist or was already acknowledged.
     pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<SlotOutcome> {
         let index = self.find(sequence).ok()?;
         let slot = &mut self.slots[index];
-        if slot.settled.is_some() {
+        if slot.outcome.is_some() {
             return None;
         }
+
         let (delivered, dropped) = outcome.split(slot.counts.items);
         let bytes = if dropped.is_empty() {
             slot.counts.bytes
         } else {
             // Assume that all items of a record have the same size.
-            let part = delivered as f64 / slot.counts.items.max(1) as f64;
-            (slot.counts.bytes as f64 * part) as u64
+            let delivered_fraction = delivered as f64 / slot.counts.items.max(1) as f64;
+            (slot.counts.bytes as f64 * delivered_fraction) as u64
         };
-        let settled = SlotOutcome {
+
+        let slot_outcome = SlotOutcome {
             delivered,
             dropped,
             lost: slot.lost.items,
             bytes,
         };
-        slot.settled = Some(settled.clone());
+        slot.outcome = Some(slot_outcome.clone());
         self.above += slot.counts + slot.lost;
-        Some(settled)
+        Some(slot_outcome)
     }
 
     /// Removes the first slot if it is acknowledged.
-    pub(crate) fn pass(&mut self) -> Option<(WindowSlot, SlotOutcome)> {
-        let settled = self.slots.front_mut()?.settled.take()?;
+    pub(crate) fn pop_acked(&mut self) -> Option<(WindowSlot, SlotOutcome)> {
+        let slot_outcome = self.slots.front_mut()?.outcome.take()?;
         let slot = self.slots.pop_front()?;
         self.above -= slot.counts + slot.lost;
-        Some((slot, settled))
+        Some((slot, slot_outcome))
     }
 
     /// The acknowledged records above the cursor, in order.
@@ -186,18 +188,20 @@ impl AckWindow {
         let mut ranges: Vec<AckedRange> = Vec::new();
         let mut is_adjacent = false;
         for slot in &self.slots {
-            match (&slot.settled, ranges.last_mut()) {
+            match (&slot.outcome, ranges.last_mut()) {
                 (None, _) => {}
-                (Some(settled), Some(range)) if is_adjacent && range.dropped == settled.dropped => {
+                (Some(slot_outcome), Some(range))
+                    if is_adjacent && range.dropped == slot_outcome.dropped =>
+                {
                     range.last = slot.sequence;
                 }
-                (Some(settled), _) => ranges.push(AckedRange {
+                (Some(slot_outcome), _) => ranges.push(AckedRange {
                     first: slot.sequence,
                     last: slot.sequence,
-                    dropped: settled.dropped.clone(),
+                    dropped: slot_outcome.dropped.clone(),
                 }),
             }
-            is_adjacent = slot.settled.is_some();
+            is_adjacent = slot.outcome.is_some();
         }
         ranges
     }
@@ -235,7 +239,7 @@ mod tests {
             window.ack(4, Outcome::Delivered).is_none(),
             "not in this queue"
         );
-        assert!(window.pass().is_none());
+        assert!(window.pop_acked().is_none());
         assert_eq!((window.first(), window.above().items), (Some(3), 10));
 
         assert_eq!(
@@ -245,9 +249,9 @@ mod tests {
                 .dropped,
             [("r".into(), 10)]
         );
-        assert_eq!(window.pass().map(|(slot, _)| slot.sequence), Some(3));
-        assert_eq!(window.pass().map(|(slot, _)| slot.sequence), Some(5));
-        assert!(window.pass().is_none());
+        assert_eq!(window.pop_acked().map(|(slot, _)| slot.sequence), Some(3));
+        assert_eq!(window.pop_acked().map(|(slot, _)| slot.sequence), Some(5));
+        assert!(window.pop_acked().is_none());
         assert_eq!(
             (window.first(), window.above()),
             (Some(9), Counts::default())
@@ -267,9 +271,13 @@ mod tests {
             (7, SequenceStatus::Done),
             (8, SequenceStatus::New),
         ] {
-            assert_eq!(window.known(sequence), expected, "{sequence}");
+            assert_eq!(window.status(sequence), expected, "{sequence}");
             let is_open = expected == SequenceStatus::Open;
-            assert_eq!(window.open(sequence).is_some(), is_open, "{sequence}");
+            assert_eq!(
+                window.pending_stream(sequence).is_some(),
+                is_open,
+                "{sequence}"
+            );
         }
     }
 }

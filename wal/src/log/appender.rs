@@ -27,7 +27,7 @@ use crate::store::disk::sync_directory;
 use crate::store::{RocksStore, StoreError};
 
 /// The capacity of the copy buffer that is retained between frames.
-const STAGING_KEPT: usize = 1 << 20;
+const STAGING_CAPACITY_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct SegmentAppender {
@@ -38,7 +38,7 @@ pub(crate) struct SegmentAppender {
     checkpoint: Option<JoinHandle<Result<SegmentWriter, StoreError>>>,
     free: VecDeque<SegmentWriter>,
     /// The number of the newest segment.
-    begun: u64,
+    last_segment_number: u64,
     /// The numbers of the last written frame and the last fsynced frame.
     written: u64,
     synced: u64,
@@ -53,54 +53,65 @@ struct SealedSegment {
 
 impl SegmentAppender {
     /// Continues after the replayed frames, and preallocates all segment files.
-    pub(crate) fn begin(
+    pub(crate) fn open(
         options: &Options,
         store: &RocksStore,
         replayed: &ReplayResult,
     ) -> Result<Self, StoreError> {
         if replayed.is_stored {
             let changes = AtomicWriteBatch {
-                notes: vec![checkpoint::position(replayed.next)],
+                metadata: vec![checkpoint::encode_position(replayed.next)],
                 ..AtomicWriteBatch::default()
             };
             store.write(&changes, true)?;
         }
-        Self::resume(options, replayed).map_err(|error| failed(&options.path, &error))
+        Self::resume(options, replayed).map_err(|error| write_error(&options.path, &error))
     }
 
     fn resume(options: &Options, replayed: &ReplayResult) -> io::Result<Self> {
-        let (log, kept) = (&options.path, &replayed.kept);
-        let mut others = segment::list(log)?;
-        let mut this = Self {
-            begun: others.last().map_or(0, |last| last.number()),
+        let wal_path = &options.path;
+        let valid = &replayed.segments;
+        let mut unused_names = segment::list(wal_path)?;
+        let mut appender = Self {
+            last_segment_number: unused_names.last().map_or(0, |last| last.number()),
             written: replayed.next - 1,
             synced: replayed.next - 1,
             ..Self::default()
         };
-        if let Some((last, sealed)) = kept.split_last() {
-            this.active = Some(SegmentWriter::resume(log, last.name, last.end, &last.torn)?);
+
+        if let Some((last, sealed)) = valid.split_last() {
+            appender.active = Some(SegmentWriter::resume(
+                wal_path, last.name, last.end, &last.torn,
+            )?);
             let sealed = sealed
                 .iter()
                 .map(|&ValidSegment { name, next, .. }| SealedSegment { name, next });
-            this.sealed = sealed.collect();
+            appender.sealed = sealed.collect();
         }
-        others.retain(|name| kept.iter().all(|kept| kept.name != *name));
-        let wanted = SEGMENTS.saturating_sub(kept.len());
+
+        unused_names.retain(|name| valid.iter().all(|valid| valid.name != *name));
+        let free_count = SEGMENTS.saturating_sub(valid.len());
         // After corruption, a file may be hard-linked into the quarantine, so it must not be
         // overwritten.
-        let reusable = if replayed.is_stored { 0 } else { wanted };
-        for name in others.drain(reusable.min(others.len())..) {
-            fs::remove_file(log.join(name.path()))?;
+        let reusable = if replayed.is_stored { 0 } else { free_count };
+        for name in unused_names.drain(reusable.min(unused_names.len())..) {
+            fs::remove_file(wal_path.join(name.path()))?;
         }
-        fs::create_dir_all(log.join(segment::FOLDER))?;
-        for _ in 0..wanted {
-            let segment =
-                SegmentWriter::begin(log, this.name(), others.pop(), options.segment_bytes())?;
-            this.free.push_back(segment);
+
+        fs::create_dir_all(wal_path.join(segment::DIRECTORY))?;
+        for _ in 0..free_count {
+            let segment = SegmentWriter::create(
+                wal_path,
+                appender.next_name(),
+                unused_names.pop(),
+                options.segment_bytes(),
+            )?;
+            appender.free.push_back(segment);
         }
-        sync_directory(&log.join(segment::FOLDER))?;
-        sync_directory(log)?;
-        Ok(this)
+
+        sync_directory(&wal_path.join(segment::DIRECTORY))?;
+        sync_directory(wal_path)?;
+        Ok(appender)
     }
 
     /// Writes a frame for the group with these `sequences`. After an error the appender must not be
@@ -114,27 +125,32 @@ impl SegmentAppender {
     ) -> Result<(), StoreError> {
         let store = shared.store();
         let store = store.map_err(|error| StoreError::other(&error.to_string()))?;
-        let (layout, limit) = (FrameLayout::new(changes), shared.options.segment_bytes());
+
+        let layout = FrameLayout::new(changes);
+        let limit = shared.options.segment_bytes();
         let mut segment = match self.active.take() {
             Some(segment) if segment.length() + layout.length() <= limit => segment,
             full => self.rotate(shared, &store, full)?,
         };
+
         let header = FrameHeader {
             number: self.written + 1,
             synced: self.synced,
             sequences,
         };
-        let failed = |error| failed(&shared.options.path, &error);
+        let write_error = |error| write_error(&shared.options.path, &error);
         let appended = segment.append(&layout, &header, &mut self.staging);
-        appended.map_err(failed)?;
+        appended.map_err(write_error)?;
         self.written = header.number;
+
         // A trim deletes records permanently, so the cursors that allow it must be durable first.
         if sync || !changes.trims.is_empty() {
-            segment.sync().map_err(failed)?;
+            segment.sync().map_err(write_error)?;
             self.synced = self.written;
         }
+
         self.active = Some(segment);
-        if self.staging.capacity() > STAGING_KEPT {
+        if self.staging.capacity() > STAGING_CAPACITY_MAX {
             self.staging = Vec::new();
         }
         store.buffer().apply(changes);
@@ -148,11 +164,12 @@ impl SegmentAppender {
         store: &Arc<RocksStore>,
         full: Option<SegmentWriter>,
     ) -> Result<SegmentWriter, StoreError> {
-        let log = &shared.options.path;
+        let wal_path = &shared.options.path;
         if let Some(full) = full {
             let sealed = self.seal(store, &full);
-            sealed.map_err(|error| failed(log, &error))?;
+            sealed.map_err(|error| write_error(wal_path, &error))?;
         }
+
         self.await_checkpoint()?;
         let next = loop {
             if let Some(next) = self.free.pop_front() {
@@ -162,6 +179,7 @@ impl SegmentAppender {
             self.start_checkpoint(shared, store)?;
             self.await_checkpoint()?;
         };
+
         if self.free.is_empty() {
             self.start_checkpoint(shared, store)?;
         }
@@ -173,6 +191,7 @@ impl SegmentAppender {
             segment.sync()?;
             self.synced = self.written;
         }
+
         store.buffer().seal();
         self.sealed.push_back(SealedSegment {
             name: segment.name(),
@@ -181,9 +200,9 @@ impl SegmentAppender {
         Ok(())
     }
 
-    fn name(&mut self) -> SegmentName {
-        self.begun += 1;
-        SegmentName::draw(self.begun)
+    fn next_name(&mut self) -> SegmentName {
+        self.last_segment_number += 1;
+        SegmentName::with_random_salt(self.last_segment_number)
     }
 
     fn start_checkpoint(
@@ -194,15 +213,23 @@ impl SegmentAppender {
         let oldest = self.sealed.pop_front();
         let oldest =
             oldest.ok_or_else(|| StoreError::other("no sealed WAL segment is available"))?;
-        let (name, shared, store) = (self.name(), shared.clone(), store.clone());
+
+        let name = self.next_name();
+        let shared = shared.clone();
+        let store = store.clone();
         let work = move || {
-            let (options, log) = (&shared.options, &shared.options.path);
+            let options = &shared.options;
+            let wal_path = &shared.options.path;
             let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
             WalMetrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
-            let free = SegmentWriter::begin(log, name, Some(oldest.name), options.segment_bytes());
-            let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
-            free.and_then(named).map_err(|error| failed(log, &error))
+            let free =
+                SegmentWriter::create(wal_path, name, Some(oldest.name), options.segment_bytes());
+            let sync_name =
+                |free| sync_directory(&wal_path.join(segment::DIRECTORY)).map(|()| free);
+            free.and_then(sync_name)
+                .map_err(|error| write_error(wal_path, &error))
         };
+
         // The writer sees the error only when it needs the file. Until then it can write cursors,
         // which frees space.
         let work = move || {
@@ -210,9 +237,10 @@ impl SegmentAppender {
                 tracing::warn!(reason = error.message, "WAL checkpoint failed")
             })
         };
+
         let thread = std::thread::Builder::new().name("wal-checkpoint".to_owned());
-        let failed = |error| StoreError::other(&format!("failed to start a thread: {error}"));
-        self.checkpoint = Some(thread.spawn(work).map_err(failed)?);
+        let spawn_error = |error| StoreError::other(&format!("failed to start a thread: {error}"));
+        self.checkpoint = Some(thread.spawn(work).map_err(spawn_error)?);
         Ok(())
     }
 
@@ -228,7 +256,8 @@ impl SegmentAppender {
     /// Moves everything to RocksDB and resets the segments.
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&mut self, shared: &SharedState) {
-        let (store, options) = (shared.store().unwrap(), &shared.options);
+        let store = shared.store().unwrap();
+        let options = &shared.options;
         self.await_checkpoint().unwrap();
         store.buffer().seal();
         let sealed = self.sealed.drain(..).map(|sealed| sealed.next);
@@ -236,12 +265,16 @@ impl SegmentAppender {
             store.checkpoint(options, Some(next)).unwrap();
         }
         let mut replayed = ReplayResult::default();
-        (replayed.next, replayed.is_stored) = (self.written + 1, true);
+        replayed.next = self.written + 1;
+        replayed.is_stored = true;
         *self = Self::resume(options, &replayed).unwrap();
     }
 }
 
-fn failed(log: &Path, error: &io::Error) -> StoreError {
-    let folder = log.join(segment::FOLDER);
-    StoreError::other(&format!("failed to write to {}: {error}", folder.display()))
+fn write_error(wal_path: &Path, error: &io::Error) -> StoreError {
+    let directory = wal_path.join(segment::DIRECTORY);
+    StoreError::other(&format!(
+        "failed to write to {}: {error}",
+        directory.display()
+    ))
 }

@@ -18,7 +18,7 @@ use crate::store::disk;
 use crate::store::metadata_backup::{self, MetadataBackup};
 
 /// The interval between housekeeping rounds.
-const EVERY: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The size of RocksDB's files below which reclaiming is not attempted.
 const FILES_BYTES: u64 = 32 << 20;
@@ -31,7 +31,7 @@ const SLACK_BYTES: u64 = 64 << 20;
 const MEMTABLE_BYTES: u64 = 1 << 20;
 
 /// The minimum interval between early flushes, each of which costs a few fsyncs.
-const FLUSH_EVERY: Duration = Duration::from_secs(20);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The handle of the housekeeping thread. Dropping it stops the thread.
 pub(crate) struct CleanerThread {
@@ -45,7 +45,7 @@ impl CleanerThread {
         let shared = Arc::downgrade(shared);
         let thread = std::thread::Builder::new()
             .name("wal-keep".to_owned())
-            .spawn(move || run(&shared, &stopped))?;
+            .spawn(move || run_maintenance(&shared, &stopped))?;
         Ok(Self {
             stop: Some(stop),
             thread: Some(thread),
@@ -63,24 +63,26 @@ impl Drop for CleanerThread {
     }
 }
 
-fn run(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
+fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
     let mut groups = 0;
-    let mut spare = MetadataBackup::new();
+    let mut backup = MetadataBackup::new();
     let mut flusher = MemtableFlusher::default();
-    while stopped.recv_timeout(EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+    while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let Some(shared) = shared.upgrade() else {
             return;
         };
+
         let written = shared.metrics.groups.load(Ordering::Relaxed);
         if std::mem::replace(&mut groups, written) != written {
-            sync_mark(&shared);
+            sync_high_watermark(&shared);
         }
-        if let Err(error) = shared.handed.sync() {
+        if let Err(error) = shared.read_watermark.sync() {
             tracing::debug!(%error, "failed to fsync the WAL's read watermark");
         }
-        expire(&shared);
-        copy_notes(&shared, &mut spare);
-        if let Err(error) = give_back(&shared) {
+
+        expire_old_records(&shared);
+        back_up_metadata(&shared, &mut backup);
+        if let Err(error) = reclaim_disk_space(&shared) {
             tracing::debug!(%error, "failed to reclaim WAL disk space");
         }
         if let Err(error) = flusher.flush_if_needed(&shared) {
@@ -96,7 +98,7 @@ fn run(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
 struct MemtableFlusher {
     /// The number of trims at the last check.
     trims: u64,
-    flushed: Option<Instant>,
+    flushed_at: Option<Instant>,
 }
 
 impl MemtableFlusher {
@@ -106,19 +108,25 @@ impl MemtableFlusher {
         let is_trimmed = std::mem::replace(&mut self.trims, index.trims_done) != index.trims_done;
         if !is_trimmed
             || self
-                .flushed
-                .is_some_and(|last| last.elapsed() < FLUSH_EVERY)
+                .flushed_at
+                .is_some_and(|last| last.elapsed() < FLUSH_INTERVAL)
         {
             return Ok(());
         }
-        let live = index.live_bytes();
+
+        let live_bytes = index.live_bytes();
         drop(index);
+
         let store = shared.store()?;
-        let held = store.memtable_bytes();
-        if held < MEMTABLE_BYTES || live > held / 4 || disk::room(&shared.options) == Some(0) {
+        let memtable_bytes = store.memtable_bytes();
+        if memtable_bytes < MEMTABLE_BYTES
+            || live_bytes > memtable_bytes / 4
+            || disk::usable_bytes(&shared.options) == Some(0)
+        {
             return Ok(());
         }
-        self.flushed = Some(Instant::now());
+
+        self.flushed_at = Some(Instant::now());
         store
             .trim()
             .and_then(|()| store.flush())
@@ -127,45 +135,47 @@ impl MemtableFlusher {
 }
 
 /// Bounds how far the high watermark can lag behind the WAL after a power cut.
-fn sync_mark(shared: &SharedState) {
-    let file = File::open(recovery::mark_path(&shared.options.path));
+fn sync_high_watermark(shared: &SharedState) {
+    let file = File::open(recovery::high_watermark_path(&shared.options.path));
     if let Err(error) = file.and_then(|file| file.sync_data()) {
         tracing::debug!(%error, "failed to fsync the WAL's high watermark");
     }
 }
 
 /// Refreshes the metadata backup.
-fn copy_notes(shared: &SharedState, spare: &mut MetadataBackup) {
+fn back_up_metadata(shared: &SharedState, backup: &mut MetadataBackup) {
     let groups = shared.metrics.groups.load(Ordering::Relaxed);
-    let Some(notes) = spare.due(&shared.index(), groups) else {
+    let Some(metadata) = backup.encode_if_due(&shared.index(), groups) else {
         return;
     };
-    if let Err(error) = metadata_backup::write(&shared.options.path, &notes) {
+    if let Err(error) = metadata_backup::write(&shared.options.path, &metadata) {
         tracing::debug!(%error, "failed to back up WAL metadata");
     }
 }
 
 /// Asks the writer to drop records that exceed their queue's age limit.
-fn expire(shared: &SharedState) {
+fn expire_old_records(shared: &SharedState) {
     let now_ms = to_millis(SystemTime::now());
     let index = shared.index();
     if !index.has_age_limits {
         return;
     }
-    let mut old = Vec::new();
+
+    let mut jobs = Vec::new();
     for (id, queue) in &index.queues {
         let Some(age) = queue.limits.age else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
-        let unread =
+        let has_expired =
             index.pending(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
-        if queue.limits.policy == Policy::DropOldest && unread {
-            old.push(WriterJob::Expire { id: *id, before_ms });
+        if queue.limits.policy == Policy::DropOldest && has_expired {
+            jobs.push(WriterJob::Expire { id: *id, before_ms });
         }
     }
     drop(index);
-    for job in old {
+
+    for job in jobs {
         // The inbox is closed only when the WAL is.
         let _ = shared.inbox.send(job);
     }
@@ -173,35 +183,40 @@ fn expire(shared: &SharedState) {
 
 /// Deletes files that hold only acknowledged records, and compacts those that hold mostly such
 /// records.
-fn give_back(shared: &SharedState) -> Result<(), Error> {
+fn reclaim_disk_space(shared: &SharedState) -> Result<(), Error> {
     let store = shared.store()?;
-    let files = store.file_bytes();
-    if files < FILES_BYTES {
+    let file_bytes = store.file_bytes();
+    if file_bytes < FILES_BYTES {
         return Ok(());
     }
+
     let mut index = shared.index();
-    let done = index.trims_done;
+    let trims_done = index.trims_done;
     let discarded = std::mem::take(&mut index.discarded);
-    if discarded.is_empty() && shared.given_back.swap(done, Ordering::AcqRel) == done {
+    if discarded.is_empty() && shared.reclaimed.swap(trims_done, Ordering::AcqRel) == trims_done {
         return Ok(());
     }
-    let mut dead: Vec<(u32, u64)> = discarded.into_iter().map(|id| (id, u64::MAX)).collect();
+
+    let mut trimmed_ranges: Vec<(u32, u64)> =
+        discarded.into_iter().map(|id| (id, u64::MAX)).collect();
     for (id, stream) in &mut index.streams {
-        if stream.trimmed > std::mem::replace(&mut stream.given_back, stream.trimmed) {
-            dead.push((*id, stream.trimmed));
+        if stream.trimmed > std::mem::replace(&mut stream.reclaimed, stream.trimmed) {
+            trimmed_ranges.push((*id, stream.trimmed));
         }
     }
-    let live = index.live_bytes();
+    let live_bytes = index.live_bytes();
     drop(index);
-    let failed = |error: crate::store::StoreError| Error::Store(error.message);
+
+    let store_error = |error: crate::store::StoreError| Error::Store(error.message);
     // Whole files can be deleted even if this fails.
     let trimmed = store.trim();
-    for (stream, to) in &dead {
-        store.drop_files(*stream, *to).map_err(failed)?;
+    for (stream, to) in &trimmed_ranges {
+        store.drop_files(*stream, *to).map_err(store_error)?;
     }
-    trimmed.map_err(failed)?;
-    if store.batch_file_bytes() > live + live / 2 + SLACK_BYTES {
-        for (stream, to) in dead {
+    trimmed.map_err(store_error)?;
+
+    if store.batch_file_bytes() > live_bytes + live_bytes / 2 + SLACK_BYTES {
+        for (stream, to) in trimmed_ranges {
             store.compact(stream, to);
         }
     }

@@ -27,7 +27,7 @@ impl PersistentCounter {
     /// Increments the counter.
     pub fn add(&self, count: u64) {
         self.cell.add(count);
-        self.shared.nudge_counts();
+        self.shared.schedule_counter_write();
     }
 }
 

@@ -47,38 +47,39 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 /// The amount to drop and the reason.
 #[derive(Clone, Copy)]
 struct EvictionPlan {
-    wanted: Counts,
+    amount: Counts,
     reason: &'static str,
 }
 
 impl EvictionPlan {
-    /// For a queue that exceeds its limits by `over`.
-    fn of_queue(over: Counts, limits: QueueLimits) -> Self {
-        let at_once = |over: u64, limit: Option<u64>, most: u64| match over {
+    /// For a queue that exceeds its limits by `excess`.
+    fn for_queue(excess: Counts, limits: QueueLimits) -> Self {
+        let batch_size = |excess: u64, limit: Option<u64>, maximum: u64| match excess {
             0 => 0,
-            over => over.max(limit.map_or(0, |limit| (limit / DROP_PART).min(most))),
+            excess => excess.max(limit.map_or(0, |limit| (limit / DROP_PART).min(maximum))),
         };
-        let reason = match (over.bytes, over.records) {
+
+        let reason = match (excess.bytes, excess.records) {
             (0, 0) => BUDGET_ITEMS,
             (0, _) => BUDGET_RECORDS,
             _ => BUDGET_BYTES,
         };
-        let wanted = Counts {
-            bytes: at_once(over.bytes, limits.bytes, DROP_BYTES),
-            records: at_once(over.records, limits.records, u64::MAX),
-            items: at_once(over.items, limits.items, u64::MAX),
+        let amount = Counts {
+            bytes: batch_size(excess.bytes, limits.bytes, DROP_BYTES),
+            records: batch_size(excess.records, limits.records, u64::MAX),
+            items: batch_size(excess.items, limits.items, u64::MAX),
         };
-        Self { wanted, reason }
+        Self { amount, reason }
     }
 
-    /// For a WAL that exceeds its budget by `over` bytes.
-    fn of_log(over: u64) -> Self {
-        let wanted = Counts {
-            bytes: over.max(DROP_BYTES),
+    /// For a WAL that exceeds its budget by `excess` bytes.
+    fn for_wal(excess: u64) -> Self {
+        let amount = Counts {
+            bytes: excess.max(DROP_BYTES),
             ..Counts::default()
         };
         Self {
-            wanted,
+            amount,
             reason: BUDGET_LOG,
         }
     }
@@ -86,7 +87,7 @@ impl EvictionPlan {
 
 impl WalIndex {
     /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
-    fn victims(&self, id: u32) -> Vec<u32> {
+    fn eviction_candidates(&self, id: u32) -> Vec<u32> {
         let queue = self.queue(id);
         match queue.filter(|queue| queue.limits.policy == Policy::DropOldest) {
             None => Vec::new(),
@@ -107,7 +108,8 @@ impl WalWriter {
         submission: &CommitSubmission,
     ) -> Result<(), CommitError> {
         let now_ms = to_millis(std::time::SystemTime::now());
-        let (bytes, mut compensated) = (submission.bytes(), Vec::new());
+        let bytes = submission.bytes();
+        let mut compensated = Vec::new();
         loop {
             let refusal = match self
                 .shared
@@ -117,13 +119,14 @@ impl WalWriter {
                 Ok(()) => return Ok(()),
                 Err(refusal) => refusal,
             };
+
             match refusal {
                 CommitRefusal::Final(error) => return Err(error),
                 CommitRefusal::Removed { id } => return Err(submission.removed(id)),
-                CommitRefusal::Queue { id, over } => {
-                    self.evict_for_limits(id, over, submission.may_evict())?
+                CommitRefusal::Queue { id, over: excess } => {
+                    self.evict_for_limits(id, excess, submission.may_evict())?
                 }
-                CommitRefusal::Log { over } => self.evict_for_budget(over)?,
+                CommitRefusal::Log { over: excess } => self.evict_for_budget(excess)?,
                 // The file system reports freed space late, so the commit replaces the dropped
                 // records instead of being checked again, which would drop far too much.
                 CommitRefusal::Share { id } => {
@@ -136,18 +139,22 @@ impl WalWriter {
     }
 
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
-    fn evict_for_limits(&self, id: u32, over: Counts, may_evict: bool) -> Result<(), CommitError> {
+    fn evict_for_limits(
+        &self,
+        id: u32,
+        excess: Counts,
+        may_evict: bool,
+    ) -> Result<(), CommitError> {
         let index = self.shared.index();
         let Some(queue) = index.queue(id) else {
             return Ok(());
         };
-        let (name, room) = (
-            queue.name.to_string(),
-            EvictionPlan::of_queue(over, queue.limits),
-        );
-        let victims = index.victims(id);
+        let name = queue.name.to_string();
+        let plan = EvictionPlan::for_queue(excess, queue.limits);
+        let victims = index.eviction_candidates(id);
         drop(index);
-        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+
+        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, plan)) {
             Ok(())
         } else {
             Err(CommitError::QueueFull { queue: name })
@@ -155,14 +162,15 @@ impl WalWriter {
     }
 
     /// Makes space in a WAL that is over its budget.
-    fn evict_for_budget(&mut self, over: u64) -> Result<(), CommitError> {
-        if self.evict_expendable(None, over) || self.evict_orphan(over) {
+    fn evict_for_budget(&mut self, excess: u64) -> Result<(), CommitError> {
+        if self.evict_expendable(None, excess) || self.evict_orphan(excess) {
             return Ok(());
         }
+
         let may_drop = self.shared.options.policy == Policy::DropOldest;
         let slowest = may_drop.then(|| self.shared.index().slowest_queue());
         match slowest.flatten() {
-            Some(id) if self.drop_oldest(id, EvictionPlan::of_log(over)) => Ok(()),
+            Some(id) if self.drop_oldest(id, EvictionPlan::for_wal(excess)) => Ok(()),
             _ => Err(CommitError::LogFull),
         }
     }
@@ -193,16 +201,18 @@ impl WalWriter {
         {
             return Ok(());
         }
+
         let index = self.shared.index();
-        let held = index
+        let held_bytes = index
             .queues
             .get(&id)
             .map_or(0, |queue| index.pending(queue).bytes);
-        let victims = index.victims(id);
+        let victims = index.eviction_candidates(id);
         drop(index);
-        let mut room = EvictionPlan::of_log(bytes);
-        room.wanted.bytes = bytes.max(DROP_BYTES.min(held / DROP_PART));
-        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+
+        let mut plan = EvictionPlan::for_wal(bytes);
+        plan.amount.bytes = bytes.max(DROP_BYTES.min(held_bytes / DROP_PART));
+        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, plan)) {
             Ok(())
         } else {
             Err(CommitError::LogFull)
@@ -215,23 +225,24 @@ impl WalWriter {
         let mut freed = 0;
         while freed < bytes {
             let index = self.shared.index();
-            let Some((id, held)) = index.largest_expendable(pool) else {
+            let Some((id, held_bytes)) = index.largest_expendable(pool) else {
                 return false;
             };
-            let before = index.expendable_bytes(pool);
+            let bytes_before = index.expendable_bytes(pool);
             drop(index);
+
             // Dropping records is pointless if the commit is refused all the same.
-            if freed + before < bytes {
+            if freed + bytes_before < bytes {
                 return false;
             }
 
-            let mut plan = EvictionPlan::of_log(bytes);
-            plan.wanted.bytes = (held / DROP_PART).clamp(1, DROP_BYTES);
+            let mut plan = EvictionPlan::for_wal(bytes);
+            plan.amount.bytes = (held_bytes / DROP_PART).clamp(1, DROP_BYTES);
             if !self.drop_oldest(id, plan) {
                 return false;
             }
-            self.shared.nudge();
-            freed += before.saturating_sub(self.shared.index().expendable_bytes(pool));
+            self.shared.schedule_progress_write();
+            freed += bytes_before.saturating_sub(self.shared.index().expendable_bytes(pool));
         }
         true
     }
@@ -244,17 +255,20 @@ impl WalWriter {
             let Some(id) = index.evictable_orphan() else {
                 return false;
             };
-            let (name, before) = (index.queues[&id].name.clone(), index.live_bytes());
+            let name = index.queues[&id].name.clone();
+            let bytes_before = index.live_bytes();
             drop(index);
-            let room = EvictionPlan {
+
+            let plan = EvictionPlan {
                 reason: ORPHANED,
-                ..EvictionPlan::of_log(bytes)
+                ..EvictionPlan::for_wal(bytes)
             };
-            if !self.drop_oldest(id, room) {
+            if !self.drop_oldest(id, plan) {
                 return false;
             }
-            self.shared.nudge();
-            freed += before.saturating_sub(self.shared.index().live_bytes());
+            self.shared.schedule_progress_write();
+            freed += bytes_before.saturating_sub(self.shared.index().live_bytes());
+
             if self
                 .eviction_logged
                 .is_none_or(|last| last.elapsed() >= WARN_INTERVAL)
@@ -266,6 +280,7 @@ impl WalWriter {
                      is not in the configuration (reason=orphaned)"
                 );
             }
+
             // Another orphan or a request in flight still holds these records. The next commit
             // goes on, so that one admission does not read a whole backlog.
             if freed == 0 {
@@ -278,68 +293,76 @@ impl WalWriter {
     /// Drops a queue's undispatched records that were accepted before `before_ms`.
     pub(crate) fn expire(&self, id: u32, before_ms: u64) {
         self.drop_while(id, BUDGET_AGE, |stored| stored.accepted_ms < before_ms);
-        self.shared.nudge();
+        self.shared.schedule_progress_write();
     }
 
     /// Drops a queue's oldest undispatched records. Returns false if there were none.
-    fn drop_oldest(&self, id: u32, room: EvictionPlan) -> bool {
+    fn drop_oldest(&self, id: u32, plan: EvictionPlan) -> bool {
         let mut dropped = Counts::default();
-        self.drop_while(id, room.reason, |stored| {
-            let more = dropped.bytes < room.wanted.bytes
-                || dropped.records < room.wanted.records
-                || dropped.items < room.wanted.items;
-            if more {
+        self.drop_while(id, plan.reason, |stored| {
+            let should_drop = dropped.bytes < plan.amount.bytes
+                || dropped.records < plan.amount.records
+                || dropped.items < plan.amount.items;
+            if should_drop {
                 dropped += stored.counts;
             }
-            more
+            should_drop
         });
         dropped.records > 0
     }
 
-    /// Drops a queue's undispatched records, oldest first, while `more` returns true.
-    fn drop_while(&self, id: u32, reason: &str, mut more: impl FnMut(&StoredRecord) -> bool) {
+    /// Drops a queue's undispatched records, oldest first, while `should_drop` returns true.
+    fn drop_while(
+        &self,
+        id: u32,
+        reason: &str,
+        mut should_drop: impl FnMut(&StoredRecord) -> bool,
+    ) {
         let outcome = Outcome::Dropped { reason };
         loop {
             let mut index = self.shared.index();
             if index.queue(id).is_none_or(QueueState::is_caught_up) {
                 while let Some(front) = index.tail_front(id) {
-                    if !more(front) {
+                    if !should_drop(front) {
                         break;
                     }
-                    if let Some(out) = index.pop_tail(id) {
-                        index.ack(id, out.sequence, outcome);
+                    if let Some(dispatched) = index.pop_tail(id) {
+                        index.ack(id, dispatched.sequence, outcome);
                     }
                 }
                 return;
             }
-            let Some(reading) = index.reading(id, 0, 0) else {
+
+            let Some(range) = index.plan_read(id, 0, 0) else {
                 return;
             };
             drop(index);
-            let Ok(chunk) = fetch::read(&self.shared, &reading) else {
+            let Ok(chunk) = fetch::read(&self.shared, &range) else {
                 return;
             };
+
             let mut index = self.shared.index();
             // A reader that was dropped meanwhile has rewound the queue, so start again from there.
-            let is_behind = |queue: &QueueState| queue.next < reading.from;
+            let is_behind = |queue: &QueueState| queue.next < range.from;
             if index.queue(id).is_none_or(is_behind) {
                 continue;
             }
+
             for stored in &chunk.records {
-                let wanted = index
+                let is_pending = index
                     .queues
                     .get(&id)
-                    .is_some_and(|queue| queue.is_wanted(stored.place.sequence));
-                if wanted && !more(stored) {
+                    .is_some_and(|queue| queue.is_wanted(stored.key.sequence));
+                if is_pending && !should_drop(stored) {
                     return;
                 }
                 // Also advance past acknowledged records, or they would later be counted as
                 // missing.
-                if let Some(out) = index.dispatch(id, stored) {
-                    index.ack(id, out.sequence, outcome);
+                if let Some(dispatched) = index.dispatch(id, stored) {
+                    index.ack(id, dispatched.sequence, outcome);
                 }
             }
-            index.scanned(id, chunk.end);
+            index.finish_scan(id, chunk.end);
         }
     }
 }

@@ -11,8 +11,8 @@ impl WalIndex {
     fn expendable_queues(&self, pool: Option<&Pool>) -> impl Iterator<Item = (&u32, &QueueState)> {
         let queues = self.queues.iter().map(|(id, queue)| (id, &**queue));
         queues.filter(move |(_, queue)| {
-            let own = queue.expendable_in.as_ref();
-            own.is_some() && (pool.is_none() || pool == own)
+            let queue_pool = queue.expendable_in.as_ref();
+            queue_pool.is_some() && (pool.is_none() || pool == queue_pool)
         })
     }
 
@@ -26,7 +26,7 @@ impl WalIndex {
     /// is skipped, because dropping records behind dispatched ones frees no space.
     pub(crate) fn largest_expendable(&self, pool: Option<&Pool>) -> Option<(u32, u64)> {
         let queues = self.expendable_queues(pool);
-        let idle = queues.filter(|(_, queue)| !queue.reader);
+        let idle = queues.filter(|(_, queue)| !queue.has_reader);
         let (id, queue) =
             idle.max_by_key(|(_, queue)| self.held_bytes(queue).div_ceil(queue.weight.into()))?;
         Some((*id, self.held_bytes(queue))).filter(|(_, bytes)| *bytes > 0)

@@ -60,12 +60,13 @@ impl UsageByPool {
             let Some(pool) = &queue.pool else { continue };
             let added = group.added_to(*id);
             let held_bytes = index.held_bytes(queue) + added.bytes;
-            let of_pool = usage.pools.entry(pool.clone()).or_default();
-            of_pool.queues += 1;
-            of_pool.held_bytes += held_bytes;
-            of_pool.pending += index.pending(queue) + added;
+            let pool_usage = usage.pools.entry(pool.clone()).or_default();
+            pool_usage.queues += 1;
+            pool_usage.held_bytes += held_bytes;
+            pool_usage.pending += index.pending(queue) + added;
             usage.busy_queues += u64::from(held_bytes > 0);
         }
+
         for pool in index.reserved_shares.iter().filter_map(Weak::upgrade) {
             usage.pools.entry(Pool::clone(&pool)).or_default();
         }
@@ -74,7 +75,7 @@ impl UsageByPool {
         usage
     }
 
-    pub(crate) fn of(&self, pool: &Pool) -> PoolUsage {
+    pub(crate) fn get(&self, pool: &Pool) -> PoolUsage {
         self.pools.get(pool).copied().unwrap_or_default()
     }
 
@@ -100,12 +101,12 @@ fn headroom(competitors: u64) -> f64 {
 }
 
 /// The headroom that lets a queue hold `weight` times as much at the same free space.
-fn weighted(headroom: f64, weight: u32) -> f64 {
+fn weight_headroom(headroom: f64, weight: u32) -> f64 {
     headroom / (headroom + f64::from(weight) * (1.0 - headroom))
 }
 
 /// The bytes that a holder of `held` bytes may add while `free` bytes are free.
-fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
+fn allowed_bytes(free: u64, held: u64, headroom: f64) -> u64 {
     let reserved = (free as f64 + held as f64) * headroom;
     free.saturating_sub(reserved as u64)
 }
@@ -141,6 +142,7 @@ impl WalIndex {
         let Some(pool) = queue.pool.as_ref().or(queue.expendable_in.as_ref()) else {
             return true;
         };
+
         let free = group.free_bytes();
         // With the largest headroom at both levels, the allowance is (free - 3 * held) / 4.
         if group.live_bytes_max().saturating_add(bytes) <= free / 4 {
@@ -149,25 +151,28 @@ impl WalIndex {
         if queue.expendable_in.is_some() {
             return self.fits_free_share(pool, bytes, group);
         }
+
         let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
         let held = held_by((id, queue)) + self.stream_sibling(queue).map_or(0, held_by);
         // A transfer frees its source, so refusing all of them would deadlock a full WAL.
         if is_transfer && (held == 0 || *pool == Pool::Staging && held + bytes <= free) {
             return true;
         }
+
         let usage = self.usage(group);
-        let of_pool = usage.of(pool);
+        let pool_usage = usage.get(pool);
         // An idle pool admits one commit of any size, so a shortage is never permanent.
-        if of_pool.held_bytes == 0 {
+        if pool_usage.held_bytes == 0 {
             return true;
         }
         if held + bytes <= free / SMALL_QUEUES_DIVISOR / (usage.busy_queues + 1) {
             return true;
         }
-        let pool_free = allowance(free, of_pool.held_bytes, usage.headroom_of(pool));
+
+        let pool_free = allowed_bytes(free, pool_usage.held_bytes, usage.headroom_of(pool));
         let queue_headroom =
-            weighted(headroom(of_pool.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
-        bytes <= allowance(pool_free, held, queue_headroom)
+            weight_headroom(headroom(pool_usage.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
+        bytes <= allowed_bytes(pool_free, held, queue_headroom)
     }
 
     /// Whether a pool's share has space for `bytes` more in its expendable queues.
@@ -181,7 +186,7 @@ impl WalIndex {
 
         let usage = self.usage(group);
         let headroom = usage.headroom_of(pool).max(QUEUE_HEADROOM_MIN);
-        bytes <= allowance(free, usage.of(pool).held_bytes + expendable, headroom)
+        bytes <= allowed_bytes(free, usage.get(pool).held_bytes + expendable, headroom)
     }
 
     /// See [`crate::Wal::has_spare_space`].
@@ -190,20 +195,22 @@ impl WalIndex {
         if live.saturating_add(bytes) <= margin {
             return true;
         }
+
         let free = free.saturating_sub(bytes).saturating_sub(margin);
         let mut usage = UsageByPool::measure(self, &CommitGroup::default());
-        let of_target = usage.pools.entry(target.clone()).or_default();
-        of_target.queues += 1;
-        of_target.held_bytes += bytes;
+        let target_usage = usage.pools.entry(target.clone()).or_default();
+        target_usage.queues += 1;
+        target_usage.held_bytes += bytes;
+
         let would_evict = |queue: &QueueState| {
             let evicts = queue.limits.policy == Policy::DropOldest;
             queue.pool.as_ref().filter(|_| evicts).is_some_and(|pool| {
-                let of_pool = usage.of(pool);
-                let pool_free = allowance(free, of_pool.held_bytes, usage.headroom_of(pool));
+                let pool_usage = usage.get(pool);
+                let pool_free = allowed_bytes(free, pool_usage.held_bytes, usage.headroom_of(pool));
                 let sibling = self.stream_sibling(queue);
-                let held =
-                    self.held_bytes(queue) + sibling.map_or(0, |(_, it)| self.held_bytes(it));
-                allowance(pool_free, held, headroom(of_pool.queues)) == 0
+                let held = self.held_bytes(queue)
+                    + sibling.map_or(0, |(_, sibling_queue)| self.held_bytes(sibling_queue));
+                allowed_bytes(pool_free, held, headroom(pool_usage.queues)) == 0
             })
         };
         free > 0 && !self.queues.values().any(|queue| would_evict(queue))
@@ -229,17 +236,18 @@ impl WalIndex {
     /// An orphaned queue whose oldest records no other queue needs, so that dropping them frees space.
     pub(crate) fn evictable_orphan(&self) -> Option<u32> {
         let holds_space = |queue: &QueueState| {
-            queue.below.iter().any(|(stream, place)| {
+            queue.cursors.iter().any(|(stream, cursor)| {
                 let Some(state) = self.streams.get(stream) else {
                     return false;
                 };
                 let members = state.members.iter().filter_map(|id| self.queues.get(id));
                 let in_use = members.filter(|member| !member.is_orphaned);
-                let needed = in_use.filter_map(|member| member.below.get(stream));
-                let needed_from = needed.map(|place| place.below.bytes).min();
-                place.below.bytes < needed_from.unwrap_or(state.head.total.bytes)
+                let needed = in_use.filter_map(|member| member.cursors.get(stream));
+                let needed_from = needed.map(|cursor| cursor.below.bytes).min();
+                cursor.below.bytes < needed_from.unwrap_or(state.head.total.bytes)
             })
         };
+
         let orphans = self.queues.iter().filter(|(_, queue)| queue.is_orphaned);
         let orphans = orphans.filter(|(_, queue)| holds_space(queue));
         let oldest = orphans.min_by_key(|(_, queue)| queue.cursor());
@@ -248,10 +256,10 @@ impl WalIndex {
 
     /// Bytes above a queue's cursor.
     pub(crate) fn held_bytes(&self, queue: &QueueState) -> u64 {
-        let streams = queue.below.iter();
-        let held = streams.filter_map(|(id, place)| {
+        let streams = queue.cursors.iter();
+        let held = streams.filter_map(|(id, cursor)| {
             let total = self.streams.get(id)?.head.total.bytes;
-            Some(total.saturating_sub(place.below.bytes))
+            Some(total.saturating_sub(cursor.below.bytes))
         });
         held.sum()
     }
@@ -264,9 +272,9 @@ mod tests {
     #[test]
     fn one_competitor_leaves_the_others_their_guaranteed_part() {
         for (competitors, most) in [(1, 1200), (2, 900), (3, 800), (600, 601)] {
-            let allowed = allowance(1200, 0, headroom(competitors));
+            let allowed = allowed_bytes(1200, 0, headroom(competitors));
             assert!(allowed.abs_diff(most) <= 1, "{competitors}: {allowed}");
-            let rest = allowance(1200 - most, most, headroom(competitors));
+            let rest = allowed_bytes(1200 - most, most, headroom(competitors));
             assert!(rest <= 1, "{competitors}: {rest}");
         }
     }

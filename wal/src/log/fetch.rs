@@ -27,7 +27,7 @@ const READ_THREADS: usize = 2;
 
 /// After corruption, this many records are looked up individually before an iterator is tried
 /// again. Each lookup takes a few microseconds.
-const ASKED_ONE_BY_ONE: u64 = 4096;
+const POINT_LOOKUPS_MAX: u64 = 4096;
 
 /// RocksDB allocates a read-ahead buffer for every level-0 file, even if the chunk ends before it.
 const FILE_AHEAD_BYTES_MAX: usize = 256 << 10;
@@ -42,7 +42,7 @@ pub(crate) struct RecordChunk {
     /// Everything below this sequence number has been read.
     pub(crate) end: u64,
     /// The memory reservation of the records.
-    share: Option<MemoryReservation>,
+    reservation: Option<MemoryReservation>,
 }
 
 type ChunkSender = oneshot::Sender<Result<RecordChunk, Error>>;
@@ -60,17 +60,18 @@ impl RecordFetcher {
     pub(crate) fn fetch(
         &self,
         shared: &Arc<SharedState>,
-        reading: ReadRange,
+        range: ReadRange,
     ) -> oneshot::Receiver<Result<RecordChunk, Error>> {
-        let (answer, receiver) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         if self.closed.load(Ordering::Acquire) {
             return receiver;
         }
-        let sender = requests.get_or_insert_with(|| start(shared));
+
+        let sender = requests.get_or_insert_with(|| spawn_read_threads(shared));
         shared.in_progress.fetch_add(1, Ordering::AcqRel);
         // If the threads have died, the request is dropped and the reader sees a closed channel.
-        let _ = sender.send((reading, answer));
+        let _ = sender.send((range, reply));
         shared.wait_in_lockstep();
         receiver
     }
@@ -85,11 +86,12 @@ impl RecordFetcher {
     }
 }
 
-fn start(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
+fn spawn_read_threads(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
     let (sender, receiver) = mpsc::channel::<Request>();
     let receiver = Arc::new(Mutex::new(receiver));
     for number in 0..READ_THREADS {
-        let (receiver, shared) = (receiver.clone(), Arc::downgrade(shared));
+        let receiver = receiver.clone();
+        let shared = Arc::downgrade(shared);
         let thread = std::thread::Builder::new().name(format!("wal-read-{number}"));
         let body = move || {
             loop {
@@ -97,17 +99,18 @@ fn start(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .recv();
-                let Ok((reading, answer)) = request else {
+                let Ok((range, reply)) = request else {
                     return;
                 };
                 let Some(shared) = shared.upgrade() else {
                     return;
                 };
                 // The reader may have been dropped.
-                let _ = answer.send(read(&shared, &reading));
+                let _ = reply.send(read(&shared, &range));
                 shared.in_progress.fetch_sub(1, Ordering::AcqRel);
             }
         };
+
         if let Err(error) = thread.spawn(body) {
             tracing::error!(%error, "failed to start a WAL read thread");
         }
@@ -116,114 +119,130 @@ fn start(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
 }
 
 /// Reads one chunk.
-pub(crate) fn read(shared: &SharedState, reading: &ReadRange) -> Result<RecordChunk, Error> {
+pub(crate) fn read(shared: &SharedState, range: &ReadRange) -> Result<RecordChunk, Error> {
     let store = shared.store()?;
     WalMetrics::add(&shared.metrics.disk_reads, 1);
-    let mut damage = Vec::new();
-    let chunk = merge(&store, reading, &mut damage);
-    for damage in damage {
-        shared.metrics.found(damage);
+
+    let mut corruptions = Vec::new();
+    let chunk = merge(&store, range, &mut corruptions);
+    for corruptions in corruptions {
+        shared.metrics.report_corruption(corruptions);
     }
+
     let mut chunk = chunk.map_err(|error| Error::Store(error.message))?;
     let bytes = chunk.records.iter().map(|stored| stored.bytes()).sum();
-    chunk.share = Some(MemoryReservation::hold(&shared.chunks, bytes));
+    chunk.reservation = Some(MemoryReservation::hold(&shared.chunks, bytes));
     Ok(chunk)
 }
 
 /// Reads individual records. Corrupt ones are skipped and reported.
-pub(crate) fn read_places(
+pub(crate) fn read_records(
     shared: &SharedState,
-    places: impl IntoIterator<Item = RecordKey>,
+    keys: impl IntoIterator<Item = RecordKey>,
 ) -> Result<Vec<StoredRecord>, Error> {
     let store = shared.store()?;
     let mut records = Vec::new();
-    for place in places {
+    for key in keys {
         WalMetrics::add(&shared.metrics.disk_reads, 1);
-        let damage = match store.get(place) {
-            Ok(Some(value)) => match StoredRecord::open(place, value) {
+        let corruption = match store.get(key) {
+            Ok(Some(value)) => match StoredRecord::open(key, value) {
                 Ok(stored) => {
                     records.push(stored);
                     continue;
                 }
-                Err(flaw) => one_gone(&store, place, flaw.to_string()),
+                Err(error) => describe_lost_record(&store, key, error.to_string()),
             },
-            Ok(None) => one_gone(&store, place, "a record is missing".to_owned()),
-            Err(error) if error.damage => Corruption::of_store(&error.message),
+            Ok(None) => describe_lost_record(&store, key, "a record is missing".to_owned()),
+            Err(error) if error.is_corruption => Corruption::from_store_error(&error.message),
             Err(error) => return Err(Error::Store(error.message)),
         };
-        shared.metrics.found(damage);
+        shared.metrics.report_corruption(corruption);
     }
     Ok(records)
 }
 
 /// Describes the loss of one record.
-fn one_gone(store: &RocksStore, place: RecordKey, what: String) -> Corruption {
+fn describe_lost_record(store: &RocksStore, key: RecordKey, description: String) -> Corruption {
     Corruption {
-        sequences: Some((place.sequence, place.sequence)),
+        sequences: Some((key.sequence, key.sequence)),
         records: Some(1),
-        ..Corruption::new(store.file_of(place), what)
+        ..Corruption::new(store.file_of(key), description)
     }
 }
 
 /// Merges a queue's streams, up to the end of the range or until the chunk is full.
 pub(crate) fn merge(
     store: &RocksStore,
-    reading: &ReadRange,
-    damage: &mut Vec<Corruption>,
+    range: &ReadRange,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<RecordChunk, StoreError> {
-    let ahead = AHEAD_BYTES / (2 * reading.streams.len()).max(1);
-    let ahead = ahead
-        .min(reading.bytes)
+    let readahead_bytes = AHEAD_BYTES / (2 * range.streams.len()).max(1);
+    let readahead_bytes = readahead_bytes
+        .min(range.bytes)
         .clamp(READ_CHUNK_BYTES_MIN, FILE_AHEAD_BYTES_MAX);
+
     // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
     // between is seen twice rather than missed.
-    let mut buffered = buffered(store, reading);
+    let mut buffered = buffered(store, range);
     let mut scans = Vec::new();
-    for stream in &reading.streams {
-        for mut scan in store.scan(*stream, reading.from, reading.to, ahead) {
-            let place = settle_on(&mut scan, *stream, reading.from, reading.to, damage)?;
-            scans.extend(place.map(|place| (place, scan)));
+    for stream in &range.streams {
+        for mut scan in store.scan(*stream, range.from, range.to, readahead_bytes) {
+            let key = find_readable_key(&mut scan, *stream, range.from, range.to, corruptions)?;
+            scans.extend(key.map(|key| (key, scan)));
         }
     }
+
     let mut chunk = RecordChunk {
-        end: reading.to,
+        end: range.to,
         ..RecordChunk::default()
     };
     let mut bytes = 0;
     loop {
         let first = (0..scans.len()).min_by_key(|index| scans[*index].0.sequence);
-        let scanned = first.map(|first| scans[first].0.sequence);
-        let newer = buffered.front().map(|stored| stored.place.sequence);
-        let Some(next) = scanned.into_iter().chain(newer).min() else {
+        let next_scanned = first.map(|first| scans[first].0.sequence);
+        let next_buffered = buffered.front().map(|stored| stored.key.sequence);
+        let Some(next) = next_scanned.into_iter().chain(next_buffered).min() else {
             break;
         };
-        if is_enough(reading, chunk.records.len(), bytes) {
+
+        if is_chunk_full(range, chunk.records.len(), bytes) {
             chunk.end = next;
             break;
         }
-        if let Some(stored) = buffered.pop_front_if(|stored| stored.place.sequence == next) {
+
+        if let Some(stored) = buffered.pop_front_if(|stored| stored.key.sequence == next) {
             bytes += stored.bytes();
             chunk.records.push_back(stored);
         }
-        let Some(first) = first.filter(|_| scanned == Some(next)) else {
+
+        let Some(first) = first.filter(|_| next_scanned == Some(next)) else {
             continue;
         };
-        let (place, scan) = &mut scans[first];
-        let at = *place;
-        if newer != Some(next)
+        let (key, scan) = &mut scans[first];
+        let current_key = *key;
+        if next_buffered != Some(next)
             && let Some((_, value)) = scan.current()?
         {
-            match StoredRecord::open(at, value) {
+            match StoredRecord::open(current_key, value) {
                 Ok(stored) => {
                     bytes += stored.bytes();
                     chunk.records.push_back(stored);
                 }
-                Err(flaw) => damage.push(one_gone(store, at, flaw.to_string())),
+                Err(error) => {
+                    corruptions.push(describe_lost_record(store, current_key, error.to_string()))
+                }
             }
         }
+
         scan.advance();
-        match settle_on(scan, at.stream, at.sequence + 1, reading.to, damage)? {
-            Some(next) => *place = next,
+        match find_readable_key(
+            scan,
+            current_key.stream,
+            current_key.sequence + 1,
+            range.to,
+            corruptions,
+        )? {
+            Some(next) => *key = next,
             None => drop(scans.swap_remove(first)),
         }
     }
@@ -231,80 +250,83 @@ pub(crate) fn merge(
 }
 
 /// Whether a chunk of this size is full.
-fn is_enough(reading: &ReadRange, records: usize, bytes: usize) -> bool {
-    bytes >= reading.bytes || records >= READ_CHUNK_RECORDS
+fn is_chunk_full(range: &ReadRange, records: usize, bytes: usize) -> bool {
+    bytes >= range.bytes || records >= READ_CHUNK_RECORDS
 }
 
 /// The write buffer's records in the range, in order. Each stream contributes up to one chunk, plus
 /// one record that marks where it continues.
-fn buffered(store: &RocksStore, reading: &ReadRange) -> VecDeque<StoredRecord> {
-    let mut found = Vec::new();
-    for stream in &reading.streams {
-        let (buffer, mut bytes) = (store.buffer(), 0);
-        let records = buffer.records(RecordKey::new(*stream, reading.from));
-        let records = records.take_while(|stored| stored.place.sequence < reading.to);
-        for (before, stored) in records.enumerate() {
-            found.push(stored.clone());
-            if is_enough(reading, before, bytes) {
+fn buffered(store: &RocksStore, range: &ReadRange) -> VecDeque<StoredRecord> {
+    let mut buffered_records = Vec::new();
+    for stream in &range.streams {
+        let buffer = store.buffer();
+        let mut bytes = 0;
+        let records = buffer.records(RecordKey::new(*stream, range.from));
+        let records = records.take_while(|stored| stored.key.sequence < range.to);
+        for (count, stored) in records.enumerate() {
+            buffered_records.push(stored.clone());
+            if is_chunk_full(range, count, bytes) {
                 break;
             }
             bytes += stored.bytes();
         }
     }
-    found.sort_by_key(|stored| stored.place.sequence);
-    found.into()
+
+    buffered_records.sort_by_key(|stored| stored.key.sequence);
+    buffered_records.into()
 }
 
 /// The position of an iterator, after skipping a corrupt block if it is at one.
-fn settle_on(
+fn find_readable_key(
     scan: &mut RecordScan<'_>,
     stream: u32,
     from: u64,
     to: u64,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<Option<RecordKey>, StoreError> {
-    match scan.place() {
-        Err(error) if error.damage => {
-            let next = skip(scan, stream, from, to)?;
+    match scan.current_key() {
+        Err(error) if error.is_corruption => {
+            let next = skip_corruption(scan, stream, from, to)?;
             let last = next.map_or(to, |next| next.sequence) - 1;
-            damage.push(Corruption {
+            corruptions.push(Corruption {
                 sequences: Some((from, last)),
-                ..Corruption::of_store(&error.message)
+                ..Corruption::from_store_error(&error.message)
             });
             Ok(next)
         }
-        place => place,
+        key => key,
     }
 }
 
 /// Finds the readable records after a corrupt block. An iterator at such a block cannot advance,
 /// although the next record may be intact in another file, so records are looked up individually
 /// until an iterator works again.
-fn skip(
+fn skip_corruption(
     scan: &mut RecordScan<'_>,
     stream: u32,
     from: u64,
     to: u64,
 ) -> Result<Option<RecordKey>, StoreError> {
     let good = first_readable(scan, stream, from, to)?;
-    let end = good.min(from.saturating_add(ASKED_ONE_BY_ONE));
-    let mut whole = Vec::new();
+    let end = good.min(from.saturating_add(POINT_LOOKUPS_MAX));
+    let mut intact_records = Vec::new();
     for sequence in from..end {
-        let place = RecordKey::new(stream, sequence);
-        match scan.get(place) {
-            Err(error) if error.damage => {}
-            found => whole.extend(found?.map(|value| (place, value))),
+        let key = RecordKey::new(stream, sequence);
+        match scan.get(key) {
+            Err(error) if error.is_corruption => {}
+            result => intact_records.extend(result?.map(|value| (key, value))),
         }
     }
+
     if good == to && end == to {
         scan.end()
     } else {
         scan.seek(RecordKey::new(stream, end))
     }
-    scan.put_before(whole);
-    match scan.place() {
-        Err(error) if error.damage && end < good => skip(scan, stream, end, to),
-        place => place,
+    scan.put_before(intact_records);
+    match scan.current_key() {
+        Err(error) if error.is_corruption && end < good => skip_corruption(scan, stream, end, to),
+        key => key,
     }
 }
 
@@ -316,25 +338,29 @@ fn first_readable(
     from: u64,
     to: u64,
 ) -> Result<u64, StoreError> {
-    let mut readable = |sequence: u64| {
+    let mut is_readable = |sequence: u64| {
         scan.seek(RecordKey::new(stream, sequence));
-        match scan.place() {
-            Err(error) if error.damage => Ok(false),
+        match scan.current_key() {
+            Err(error) if error.is_corruption => Ok(false),
             Err(error) => Err(error),
             Ok(_) => Ok(true),
         }
     };
-    let (mut bad, mut step) = (from, 1);
+
+    let mut bad = from;
+    let mut step = 1;
     let mut good = loop {
         let next = bad.saturating_add(step).min(to);
-        if next == to || readable(next)? {
+        if next == to || is_readable(next)? {
             break next;
         }
-        (bad, step) = (next, step * 2);
+        bad = next;
+        step = step * 2;
     };
+
     while good - bad > 1 {
         let middle = bad + (good - bad) / 2;
-        if readable(middle)? {
+        if is_readable(middle)? {
             good = middle;
         } else {
             bad = middle;

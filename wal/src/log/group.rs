@@ -26,7 +26,7 @@ pub(crate) struct CommitSubmission {
     /// The records, each with its queues.
     pub(crate) appends: Vec<(QueueSet, UnsequencedRecord)>,
     /// The counter changes that are part of the commit.
-    pub(crate) tallies: Vec<(PersistentCounter, u64)>,
+    pub(crate) counters: Vec<(PersistentCounter, u64)>,
     /// The deduplication key.
     pub(crate) key: Option<RequestKey>,
     pub(crate) waiting: MemoryReservation,
@@ -39,8 +39,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 impl CommitSubmission {
     /// Bytes of the commit as stored.
     pub(crate) fn bytes(&self) -> u64 {
-        let drafts = self.appends.iter();
-        drafts.map(|(_, draft)| draft.counts().bytes).sum()
+        let appends = self.appends.iter();
+        appends.map(|(_, record)| record.counts().bytes).sum()
     }
 
     /// Whether a queue's older records may be dropped to make space for this commit.
@@ -64,7 +64,7 @@ pub(crate) struct CommitGroup {
     pub(crate) heads: BTreeMap<u32, StreamHead>,
     pub(crate) added: BTreeMap<u32, Counts>,
     /// The counter changes, which are reverted if the write fails.
-    pub(crate) tallies: Vec<(PersistentCounter, u64)>,
+    pub(crate) counters: Vec<(PersistentCounter, u64)>,
     pub(crate) commits: u64,
     /// The commits' memory reservations, held until the group is written.
     waiting: Vec<MemoryReservation>,
@@ -107,9 +107,9 @@ impl CommitGroup {
         live_bytes_max: Option<u64>,
     ) -> Self {
         let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
-        let known = live_bytes_max.filter(is_enough);
+        let estimate = live_bytes_max.filter(is_enough);
         Self {
-            live_bytes: known.unwrap_or_else(|| index.live_bytes()),
+            live_bytes: estimate.unwrap_or_else(|| index.live_bytes()),
             budget_bytes: options.budget_bytes,
             disk_bytes,
             ..Self::default()
@@ -147,9 +147,10 @@ impl CommitGroup {
         if self.bytes < options.bulk_bytes_min {
             return (self.records.clone(), BTreeMap::new());
         }
+
         let mut bytes: BTreeMap<u32, u64> = BTreeMap::new();
         for stored in &self.records {
-            *bytes.entry(stored.place.stream).or_default() += stored.counts.bytes;
+            *bytes.entry(stored.key.stream).or_default() += stored.counts.bytes;
         }
         bytes.retain(|id, bytes| {
             let pending = index
@@ -158,9 +159,11 @@ impl CommitGroup {
                 .map_or(0, |stream| index.stream_bytes(*id, stream));
             *bytes >= options.bulk_bytes_min && pending >= options.behind_bytes
         });
-        let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<StoredRecord>>::new());
+
+        let mut small = Vec::new();
+        let mut large = BTreeMap::<u32, Vec<StoredRecord>>::new();
         for stored in &self.records {
-            let stream = stored.place.stream;
+            let stream = stored.key.stream;
             if bytes.contains_key(&stream) {
                 large.entry(stream).or_default().push(stored.clone());
             } else {
@@ -181,25 +184,28 @@ impl WalIndex {
         compensated: &[u32],
         now_ms: u64,
     ) -> Result<(), CommitRefusal> {
-        let (appends, bytes) = (&submission.appends, submission.bytes());
-        let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
+        let appends = &submission.appends;
+        let bytes = submission.bytes();
+        let mut requested: BTreeMap<u32, Counts> = BTreeMap::new();
         // A share is always within the budget, so the budget only applies to queues without one.
         let mut needs_budget = false;
-        for (queues, draft) in appends {
+        for (queues, record) in appends {
             for &Queue { id, admission, .. } in queues.queues() {
                 let queue = self.queue(id).ok_or(CommitRefusal::Removed { id })?;
                 needs_budget |= queue.pool.is_none() && queue.expendable_in.is_none();
                 match (admission, appends.len()) {
                     (AdmissionMode::Unlimited, _) => {}
                     // Most commits have one append, and need no totals.
-                    (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
-                    _ => *wanted.entry(id).or_default() += draft.counts(),
+                    (_, 1) => self.admit_queue(id, record.counts(), group, now_ms)?,
+                    _ => *requested.entry(id).or_default() += record.counts(),
                 }
             }
         }
-        for (id, wanted) in wanted {
-            self.admit_queue(id, wanted, group, now_ms)?;
+
+        for (id, requested) in requested {
+            self.admit_queue(id, requested, group, now_ms)?;
         }
+
         for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
             let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
             let is_transfer = matches!(admission, AdmissionMode::Transfer | AdmissionMode::Move);
@@ -207,6 +213,7 @@ impl WalIndex {
                 return Err(CommitRefusal::Share { id });
             }
         }
+
         let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
             return Ok(());
         };
@@ -217,7 +224,7 @@ impl WalIndex {
         }
         match (group.live_bytes + bytes).saturating_sub(budget) {
             0 => Ok(()),
-            over => Err(CommitRefusal::Log { over }),
+            excess => Err(CommitRefusal::Log { over: excess }),
         }
     }
 
@@ -225,7 +232,7 @@ impl WalIndex {
     fn admit_queue(
         &self,
         id: u32,
-        wanted: Counts,
+        requested: Counts,
         group: &mut CommitGroup,
         now_ms: u64,
     ) -> Result<(), CommitRefusal> {
@@ -236,40 +243,53 @@ impl WalIndex {
         if *limits == QueueLimits::default() {
             return Ok(());
         }
-        let beside = self.stream_sibling(queue);
+
+        let sibling = self.stream_sibling(queue);
         let pending = match &queue.pool {
             Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
-                self.usage(group).of(pool).pending
+                self.usage(group).get(pool).pending
             }
             _ => {
-                let of = |(id, queue)| self.pending(queue) + group.added_to(id);
-                of((id, queue)) + beside.map(of).unwrap_or_default()
+                let pending_in = |(id, queue)| self.pending(queue) + group.added_to(id);
+                pending_in((id, queue)) + sibling.map(pending_in).unwrap_or_default()
             }
         };
-        let mut over = Counts::default();
-        for (limit, wanted, pending, over) in [
-            (limits.bytes, wanted.bytes, pending.bytes, &mut over.bytes),
+
+        let mut excess = Counts::default();
+        for (limit, requested, pending, excess) in [
+            (
+                limits.bytes,
+                requested.bytes,
+                pending.bytes,
+                &mut excess.bytes,
+            ),
             (
                 limits.records,
-                wanted.records,
+                requested.records,
                 pending.records,
-                &mut over.records,
+                &mut excess.records,
             ),
-            (limits.items, wanted.items, pending.items, &mut over.items),
+            (
+                limits.items,
+                requested.items,
+                pending.items,
+                &mut excess.items,
+            ),
         ] {
             let Some(limit) = limit else { continue };
-            *over = match wanted {
-                wanted if wanted <= limit => (pending + wanted).saturating_sub(limit),
+            *excess = match requested {
+                requested if requested <= limit => (pending + requested).saturating_sub(limit),
                 // Waiting for an empty queue instead would starve it behind smaller commits.
                 _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
                 _ => return Err(CommitRefusal::Final(CommitError::TooLarge { limit })),
             };
         }
-        if over != Counts::default() {
-            return Err(CommitRefusal::Queue { id, over });
+        if excess != Counts::default() {
+            return Err(CommitRefusal::Queue { id, over: excess });
         }
+
         let too_old = limits.age.is_some_and(|age| {
-            let oldest = [Some(queue), beside.map(|(_, state)| state)].into_iter();
+            let oldest = [Some(queue), sibling.map(|(_, state)| state)].into_iter();
             let oldest = oldest.flatten().filter_map(|queue| self.oldest_ms(queue));
             let oldest = oldest.min().unwrap_or(now_ms);
             limits.policy == Policy::Refuse
@@ -283,26 +303,28 @@ impl WalIndex {
     }
 
     /// Adds an admitted commit to the group, and assigns its sequence numbers.
-    pub(crate) fn enter(&mut self, group: &mut CommitGroup, submission: CommitSubmission) {
-        for (queues, draft) in submission.appends {
+    pub(crate) fn add_to_group(&mut self, group: &mut CommitGroup, submission: CommitSubmission) {
+        for (queues, record) in submission.appends {
             if queues.ids().is_empty() {
                 continue;
             }
-            let counts = draft.counts();
+
+            let counts = record.counts();
             let stream = self.stream_of(queues.ids());
-            let sequence = self.clock.sequence;
-            self.clock.sequence += 1;
+            let sequence = self.next_ids.sequence;
+            self.next_ids.sequence += 1;
             let head = group.heads.entry(stream).or_insert_with(|| {
                 self.streams
                     .get(&stream)
-                    .map_or_else(StreamHead::default, |s| s.head)
+                    .map_or_else(StreamHead::default, |state| state.head)
             });
-            let stored = draft.seal(RecordKey::new(stream, sequence), head.sequence, head.total);
+            let stored = record.seal(RecordKey::new(stream, sequence), head.sequence, head.total);
             *head = StreamHead {
                 sequence,
                 total: stored.total,
             };
             group.records.push(stored);
+
             for id in queues.ids() {
                 *group.added.entry(*id).or_default() += counts;
                 if let Some(usage) = &mut group.usage
@@ -314,10 +336,11 @@ impl WalIndex {
             group.bytes += counts.bytes;
             group.live_bytes += counts.bytes;
         }
-        for (tally, count) in &submission.tallies {
-            tally.cell.add(*count);
+
+        for (counter, count) in &submission.counters {
+            counter.cell.add(*count);
         }
-        group.tallies.extend(submission.tallies);
+        group.counters.extend(submission.counters);
         group.commits += 1;
         group.keys.extend(submission.key.map(|key| key.0));
         group.waiting.push(submission.waiting);
@@ -330,16 +353,17 @@ impl WalIndex {
             let Some(queue) = self.queues.get(id) else {
                 continue;
             };
-            let idle = self.pending(queue).records == 0;
+            let was_empty = self.pending(queue).records == 0;
             let Some(queue) = self.queues.get_mut(id) else {
                 continue;
             };
-            queue.kept.accepted += added.items;
-            if idle {
+            queue.persisted_ledger.accepted += added.items;
+            if was_empty {
                 // Its first record sets it. Other records of the group may have any age.
                 queue.unread_ms = None;
             }
         }
+
         for (id, head) in &group.heads {
             if let Some(stream) = self.streams.get_mut(id) {
                 stream.head = *head;
@@ -347,17 +371,19 @@ impl WalIndex {
                 self.untrimmed.insert(*id);
             }
         }
+
         for stored in &group.records {
-            self.hand_over(stored, options);
+            self.cache_in_tails(stored, options);
         }
-        self.visible = self.clock.sequence;
+
+        self.visible = self.next_ids.sequence;
         let queues = group.added.keys().filter_map(|id| self.queues.get(id));
         queues.map(|queue| queue.wake.clone()).collect()
     }
 
     /// Appends a record to the tails of its queues. A tail that grows too large is disabled.
-    fn hand_over(&mut self, stored: &StoredRecord, options: &Options) {
-        let Some(stream) = self.streams.get(&stored.place.stream) else {
+    fn cache_in_tails(&mut self, stored: &StoredRecord, options: &Options) {
+        let Some(stream) = self.streams.get(&stored.key.stream) else {
             return;
         };
         for id in &stream.members {
@@ -368,10 +394,11 @@ impl WalIndex {
             if queue
                 .tail
                 .from()
-                .is_none_or(|from| stored.place.sequence < from)
+                .is_none_or(|from| stored.key.sequence < from)
             {
                 continue;
             }
+
             self.tails_bytes += queue.tail.push(stored.clone());
             if queue.tail.bytes() > options.tail_bytes || self.tails_bytes > options.tails_bytes {
                 self.tails_bytes -= queue.tail.turn_off();

@@ -42,24 +42,28 @@ impl CommitCounter {
 
     /// Expects `callers` to commit again. A single caller is not awaited, because it may be the
     /// only one.
-    pub(crate) fn expect(&self, callers: usize, longest: Duration) -> Option<LingerDeadline> {
+    pub(crate) fn expect(&self, callers: usize, max_wait: Duration) -> Option<LingerDeadline> {
         (callers > 1).then(|| LingerDeadline {
             count: self.count.load(Ordering::SeqCst) + callers as u64,
-            until: Instant::now() + longest,
+            until: Instant::now() + max_wait,
         })
     }
 
     /// Sleeps until the expected commits arrive or the deadline passes, unless the group's `bytes`
     /// are enough.
     pub(crate) fn wait(&self, linger: &LingerDeadline, bytes: usize) {
-        let rest = linger.until.saturating_duration_since(Instant::now());
-        if rest.is_zero() || bytes >= ENOUGH_BYTES {
+        let remaining = linger.until.saturating_duration_since(Instant::now());
+        if remaining.is_zero() || bytes >= ENOUGH_BYTES {
             return;
         }
+
         let guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         self.awaited.store(linger.count, Ordering::SeqCst);
         let are_missing = |(): &mut ()| self.count.load(Ordering::SeqCst) < linger.count;
-        drop(self.reached.wait_timeout_while(guard, rest, are_missing));
+        drop(
+            self.reached
+                .wait_timeout_while(guard, remaining, are_missing),
+        );
     }
 }
 

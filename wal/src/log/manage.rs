@@ -15,66 +15,84 @@ const REMOVED: &str = "removed";
 
 impl WalWriter {
     pub(crate) fn create(&mut self, name: &str, limits: QueueLimits) -> Result<u32, Error> {
-        self.ready()
+        self.ensure_writable()
             .map_err(|error| Error::Store(error.to_string()))?;
+
         let mut index = self.shared.index();
         if let Some(id) = index.queue_id(name) {
             return Ok(id);
         }
+
         let id = index.create_queue(name, limits);
         let mut changes = AtomicWriteBatch::default();
         changes
-            .notes
+            .metadata
             .push((MetadataKey::Queue(id), name.as_bytes().to_vec()));
-        index.progress_notes(&BTreeSet::from([id]), &BTreeMap::new(), &mut changes.notes);
+        index.encode_progress(
+            &BTreeSet::from([id]),
+            &BTreeMap::new(),
+            &mut changes.metadata,
+        );
         changes
-            .notes
-            .push((MetadataKey::Clock, index.clock.encode()));
+            .metadata
+            .push((MetadataKey::Clock, index.next_ids.encode()));
         drop(index);
+
         self.put(&changes, true).map(|()| id).map_err(|error| {
             self.shared.index().remove_queue(id);
-            Error::Store(self.broken(&error).to_string())
+            Error::Store(self.handle_write_error(&error).to_string())
         })
     }
 
     pub(crate) fn remove(&mut self, id: u32, if_unused: bool) -> Result<Option<QueueStats>, Error> {
-        self.alive()
+        self.ensure_open()
             .map_err(|error| Error::Store(error.to_string()))?;
+
         let mut index = self.shared.index();
         let queue = index.queues.get(&id);
-        if if_unused && queue.is_some_and(|queue| queue.reader || index.pending(queue).records > 0)
+        if if_unused
+            && queue.is_some_and(|queue| queue.has_reader || index.pending(queue).records > 0)
         {
             return Ok(None);
         }
-        let stats = queue.map(|queue| stats::of_queue(&index, queue));
+
+        let stats = queue.map(|queue| stats::collect_queue_stats(&index, queue));
         let (Some(mut stats), Some((state, orphans))) = (stats, index.remove_queue(id)) else {
             return Err(Error::NoQueue {
                 queue: format!("#{id}"),
             });
         };
+
         if stats.items > 0 {
             *stats.dropped.entry(REMOVED.to_owned()).or_default() += stats.items;
         }
-        (stats.records, stats.items, stats.bytes, stats.oldest) = (0, 0, 0, None);
+        stats.records = 0;
+        stats.items = 0;
+        stats.bytes = 0;
+        stats.oldest = None;
+
         let mut changes = AtomicWriteBatch {
-            forgotten: vec![MetadataKey::Queue(id), MetadataKey::Progress(id)],
+            deleted_keys: vec![MetadataKey::Queue(id), MetadataKey::Progress(id)],
             ..AtomicWriteBatch::default()
         };
-        for stream in state.below.keys() {
+        for stream in state.cursors.keys() {
             if let Some(entry) = index.streams.get(stream) {
                 let members = encode_members(&entry.members);
-                changes.notes.push((MetadataKey::Stream(*stream), members));
+                changes
+                    .metadata
+                    .push((MetadataKey::Stream(*stream), members));
             }
         }
         for &stream in &orphans {
             changes
-                .forgotten
+                .deleted_keys
                 .extend([MetadataKey::Stream(stream), MetadataKey::Head(stream)]);
             changes.trims.push((stream, 0, u64::MAX));
         }
         drop(index);
+
         if let Err(error) = self.put(&changes, true) {
-            return Err(Error::Store(self.broken(&error).to_string()));
+            return Err(Error::Store(self.handle_write_error(&error).to_string()));
         }
         // Only after the write, because a failure restores the queue and its streams.
         self.shared.index().discarded.extend(orphans);

@@ -33,11 +33,11 @@ impl Latency {
     /// The smallest bound below which at least the fraction `quantile` of the durations lie, or
     /// zero if there are none.
     pub fn quantile(&self, quantile: f64) -> Duration {
-        let wanted = (self.count as f64 * quantile.clamp(0.0, 1.0)).ceil() as u64;
-        let mut seen = 0;
+        let rank = (self.count as f64 * quantile.clamp(0.0, 1.0)).ceil() as u64;
+        let mut cumulative = 0;
         for (index, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= wanted && seen > 0 {
+            cumulative += count;
+            if cumulative >= rank && cumulative > 0 {
                 return Self::bound(index);
             }
         }
@@ -58,7 +58,7 @@ pub(crate) struct WalMetrics {
     pub(crate) duplicates: AtomicU64,
     pub(crate) request_keys: AtomicU64,
     pub(crate) request_bytes: AtomicU64,
-    damage: Mutex<Vec<Corruption>>,
+    corruptions: Mutex<Vec<Corruption>>,
     sync: Mutex<Latency>,
     health: Mutex<Option<String>>,
 }
@@ -68,51 +68,57 @@ impl WalMetrics {
         counter.fetch_add(amount, Ordering::Relaxed);
     }
 
-    pub(crate) fn synced(&self, took: Duration) {
-        let micros = took.as_micros().min(u128::from(u64::MAX)) as u64;
+    pub(crate) fn observe_sync(&self, duration: Duration) {
+        let micros = duration.as_micros().min(u128::from(u64::MAX)) as u64;
         let bucket = (u64::BITS - micros.leading_zeros()) as usize;
+
         let mut sync = self.sync.lock().unwrap_or_else(PoisonError::into_inner);
         sync.buckets[bucket.min(BUCKETS - 1)] += 1;
         sync.count += 1;
-        sync.sum += took;
+        sync.sum += duration;
     }
 
     /// Records the size of the deduplication window.
-    pub(crate) fn remember(&self, once: &Deduplicator) {
+    pub(crate) fn observe_deduplicator(&self, deduplicator: &Deduplicator) {
         self.request_keys
-            .store(once.len() as u64, Ordering::Relaxed);
+            .store(deduplicator.len() as u64, Ordering::Relaxed);
         self.request_bytes
-            .store(once.memory() as u64, Ordering::Relaxed);
+            .store(deduplicator.memory() as u64, Ordering::Relaxed);
     }
 
     /// Records corruption, and logs it unless it is already known.
-    pub(crate) fn found(&self, damage: Corruption) {
-        let words = damage.to_string();
-        if self.record_corruption(damage) {
-            tracing::error!(damage = words, "detected WAL corruption");
+    pub(crate) fn report_corruption(&self, corruption: Corruption) {
+        let message = corruption.to_string();
+        if self.record_corruption(corruption) {
+            tracing::error!(damage = message, "detected WAL corruption");
         }
     }
 
     /// Counts and retains corruption. Returns false if this location is already known.
-    pub(crate) fn record_corruption(&self, damage: Corruption) -> bool {
-        let mut kept = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
-        let same = |known: &Corruption| {
-            let place = (&known.file, known.offset) == (&damage.file, damage.offset);
-            *known == damage || (damage.offset.is_some() && place)
+    pub(crate) fn record_corruption(&self, corruption: Corruption) -> bool {
+        let mut recorded = self
+            .corruptions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_duplicate = |known: &Corruption| {
+            let is_same_location =
+                (&known.file, known.offset) == (&corruption.file, corruption.offset);
+            *known == corruption || (corruption.offset.is_some() && is_same_location)
         };
-        if kept.iter().any(same) {
+        if recorded.iter().any(is_duplicate) {
             return false;
         }
+
         Self::add(&self.damaged, 1);
-        if kept.len() < MAX_CORRUPTIONS_KEPT {
-            kept.push(damage);
+        if recorded.len() < MAX_CORRUPTIONS_KEPT {
+            recorded.push(corruption);
         }
         true
     }
 
     /// The first corruptions found.
     pub(crate) fn corruptions(&self) -> Vec<Corruption> {
-        self.damage
+        self.corruptions
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -131,6 +137,7 @@ impl WalMetrics {
         if *slot == health {
             return;
         }
+
         match &health {
             Some(problem) => {
                 tracing::error!(problem = %problem, "WAL writes are failing; refusing new data")
@@ -156,7 +163,7 @@ mod tests {
     fn latency_is_below_its_bucket_bound() {
         let metrics = WalMetrics::default();
         for micros in [0, 1, 3, 500, 500, 500, 500, 500, 500, 100_000] {
-            metrics.synced(Duration::from_micros(micros));
+            metrics.observe_sync(Duration::from_micros(micros));
         }
         let latency = metrics.latency();
         assert_eq!(latency.count, 10);

@@ -103,7 +103,7 @@ impl Queue {
             .queues
             .get(&self.id)
             .into_iter()
-            .flat_map(|queue| queue.below.keys());
+            .flat_map(|queue| queue.cursors.keys());
         streams
             .filter_map(|id| index.streams.get(id))
             .fold(Counts::default(), |sum, stream| sum + stream.head.total)
@@ -159,7 +159,7 @@ impl Queue {
     pub fn reader(&self) -> Result<Reader, Error> {
         let mut index = self.shared.index();
         let queue = index.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
-        if std::mem::replace(&mut queue.reader, true) {
+        if std::mem::replace(&mut queue.has_reader, true) {
             return Err(Error::ReaderTaken {
                 queue: self.name.to_string(),
             });
@@ -172,15 +172,16 @@ impl Queue {
     pub fn read_again(&self, positions: &[Position]) -> Result<Vec<(Position, Record)>, Error> {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        let place = |position: &Position| {
-            let stream = queue.window.open(position.0)?;
+        let key_at = |position: &Position| {
+            let stream = queue.window.pending_stream(position.0)?;
             Some(RecordKey::new(stream, position.0))
         };
-        let places: Vec<RecordKey> = positions.iter().filter_map(place).collect();
+        let keys: Vec<RecordKey> = positions.iter().filter_map(key_at).collect();
         drop(index);
-        let records = fetch::read_places(&self.shared, places)?.into_iter();
+
+        let records = fetch::read_records(&self.shared, keys)?.into_iter();
         Ok(records
-            .map(|stored| (Position(stored.place.sequence), stored.record()))
+            .map(|stored| (Position(stored.key.sequence), stored.record()))
             .collect())
     }
 
@@ -218,7 +219,7 @@ impl Queue {
         let index = self.shared.index();
         index.queues.get(&self.id).is_some_and(|queue| {
             position.0 >= queue.cursor()
-                && queue.window.known(position.0) != SequenceStatus::Done
+                && queue.window.status(position.0) != SequenceStatus::Done
                 && queue.acked_before(position.0).is_none()
         })
     }
@@ -231,36 +232,38 @@ impl Queue {
     ) -> Result<(Vec<PositionedRecord>, Option<Position>), Error> {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        let reading = ReadRange {
-            streams: queue.below.keys().copied().collect(),
+        let range = ReadRange {
+            streams: queue.cursors.keys().copied().collect(),
             from: from.0.max(queue.cursor()),
             to: index.visible,
             bytes,
         };
         drop(index);
-        if reading.from >= reading.to {
+
+        if range.from >= range.to {
             return Ok((Vec::new(), None));
         }
-        let chunk = fetch::read(&self.shared, &reading)?;
+        let chunk = fetch::read(&self.shared, &range)?;
+
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
         let is_pending = |stored: &&StoredRecord| {
-            queue.window.known(stored.place.sequence) != SequenceStatus::Done
+            queue.window.status(stored.key.sequence) != SequenceStatus::Done
         };
         let records = chunk.records.iter().filter(is_pending);
-        let records = records.map(|stored| (Position(stored.place.sequence), stored.record()));
-        let next = (chunk.end < reading.to).then_some(Position(chunk.end));
+        let records = records.map(|stored| (Position(stored.key.sequence), stored.record()));
+        let next = (chunk.end < range.to).then_some(Position(chunk.end));
         Ok((records.collect(), next))
     }
 
     /// Records the outcome of a record. Records may be acknowledged in any order. Returns false if
     /// the record was already acknowledged or evicted: the first outcome counts.
     pub fn ack(&self, position: Position, outcome: Outcome<'_>) -> bool {
-        let settled = self.shared.index().ack(self.id, position.0, outcome);
-        if settled {
-            self.shared.nudge();
+        let was_pending = self.shared.index().ack(self.id, position.0, outcome);
+        if was_pending {
+            self.shared.schedule_progress_write();
         }
-        settled
+        was_pending
     }
 
     /// Changes the queue's limits. Records that are already queued are not affected.
@@ -279,12 +282,12 @@ impl Queue {
     /// takes the oldest record of the two. Both must have the same limits.
     pub fn share_budget(&self, other: &Self) -> Result<(), Error> {
         let mut index = self.shared.index();
-        for (queue, beside) in [(self, other), (other, self)] {
+        for (queue, sibling) in [(self, other), (other, self)] {
             let state = index
                 .queues
                 .get_mut(&queue.id)
                 .ok_or_else(|| queue.gone())?;
-            state.beside = Some(beside.id);
+            state.sibling = Some(sibling.id);
         }
         Ok(())
     }
@@ -293,7 +296,7 @@ impl Queue {
     pub fn stats(&self) -> Result<QueueStats, Error> {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        Ok(stats::of_queue(&index, queue))
+        Ok(stats::collect_queue_stats(&index, queue))
     }
 
     /// The number of pending records. Cheaper than [`Queue::stats`].
@@ -327,7 +330,12 @@ impl Queue {
         if queue.is_none_or(|queue| index.pending(queue).records > 0) {
             return false;
         }
-        if let Some(queue) = index.queues.get_mut(&self.id).filter(|queue| !queue.reader) {
+
+        if let Some(queue) = index
+            .queues
+            .get_mut(&self.id)
+            .filter(|queue| !queue.has_reader)
+        {
             index.tails_bytes -= queue.release_buffers();
         }
         true
@@ -338,7 +346,7 @@ impl Queue {
     pub fn handed_out(&self) -> Position {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id);
-        queue.map_or(Position::default(), |queue| Position(queue.handed))
+        queue.map_or(Position::default(), |queue| Position(queue.dispatched))
     }
 
     /// Records that nothing from `position` on has reached the destination although it was handed
@@ -350,17 +358,19 @@ impl Queue {
             let Some(queue) = index.queues.get_mut(&self.id) else {
                 return;
             };
-            if queue.reader || queue.handed <= position.0 {
+            if queue.has_reader || queue.dispatched <= position.0 {
                 return;
             }
-            queue.handed = position.0;
-            queue.handed_before = queue.handed_before.min(position.0);
+            queue.dispatched = position.0;
+            queue.dispatched_before_restart = queue.dispatched_before_restart.min(position.0);
             index.dirty.insert(self.id);
         }
-        self.shared.nudge();
-        let (shared, id) = (self.shared.clone(), self.id);
+
+        self.shared.schedule_progress_write();
+        let shared = self.shared.clone();
+        let id = self.id;
         // It does not panic, and is cancelled only when the runtime shuts down.
-        let _ = crate::spawn_blocking(move || shared.handed.record(id, position.0)).await;
+        let _ = crate::spawn_blocking(move || shared.read_watermark.record(id, position.0)).await;
     }
 
     /// A close lower bound of the time at which the oldest pending record was accepted.

@@ -34,13 +34,13 @@ pub struct Entry {
 pub struct Reader {
     queue: Queue,
     chunk: Option<RecordChunk>,
-    coming: Option<oneshot::Receiver<Result<RecordChunk, Error>>>,
+    pending_fetch: Option<oneshot::Receiver<Result<RecordChunk, Error>>>,
     /// Whether a whole chunk has been consumed. Until then nothing is prefetched, because each retry
     /// during an outage has a new reader that needs only the first records.
     is_draining: bool,
     /// A read watermark that has not been persisted yet.
-    unnoted: Option<u64>,
-    noting: Option<JoinHandle<()>>,
+    unpersisted_watermark: Option<u64>,
+    watermark_write: Option<JoinHandle<()>>,
 }
 
 impl Reader {
@@ -48,10 +48,10 @@ impl Reader {
         Self {
             queue,
             chunk: None,
-            coming: None,
+            pending_fetch: None,
             is_draining: false,
-            unnoted: None,
-            noting: None,
+            unpersisted_watermark: None,
+            watermark_write: None,
         }
     }
 
@@ -73,12 +73,13 @@ impl Reader {
     /// Returns the next record if it is in memory. Otherwise starts fetching it from disk.
     pub fn try_next(&mut self) -> Result<Option<Entry>, Error> {
         loop {
-            if let Some(out) = self.next_of_chunk() {
-                return Ok(Some(self.dispatch(out)));
+            if let Some(dispatched) = self.next_of_chunk() {
+                return Ok(Some(self.dispatch(dispatched)));
             }
+
             let popped = self.queue.shared.index().pop_tail(self.queue.id);
-            if let Some(out) = popped {
-                return Ok(Some(self.dispatch(out)));
+            if let Some(dispatched) = popped {
+                return Ok(Some(self.dispatch(dispatched)));
             }
             if !self.take_chunk()? {
                 return Ok(None);
@@ -93,27 +94,31 @@ impl Reader {
     /// The write runs on a blocking thread, because a stalled disk blocks the writing thread.
     pub async fn persist_watermark(&mut self) {
         loop {
-            if let Some(noting) = &mut self.noting {
+            if let Some(watermark_write) = &mut self.watermark_write {
                 // It does not panic, and is cancelled only when the runtime shuts down.
-                let _ = noting.await;
-                self.noting = None;
+                let _ = watermark_write.await;
+                self.watermark_write = None;
             }
-            let Some(end) = self.unnoted.take() else {
+
+            let Some(end) = self.unpersisted_watermark.take() else {
                 return;
             };
-            let (shared, id) = (self.queue.shared.clone(), self.queue.id);
-            self.noting = Some(crate::spawn_blocking(move || shared.handed.record(id, end)));
+            let shared = self.queue.shared.clone();
+            let id = self.queue.id;
+            self.watermark_write = Some(crate::spawn_blocking(move || {
+                shared.read_watermark.record(id, end)
+            }));
         }
     }
 
-    fn dispatch(&mut self, out: DispatchedRecord) -> Entry {
-        if out.first {
-            self.unnoted = Some(out.sequence + 1);
+    fn dispatch(&mut self, dispatched: DispatchedRecord) -> Entry {
+        if dispatched.first {
+            self.unpersisted_watermark = Some(dispatched.sequence + 1);
         }
         Entry {
-            position: Position(out.sequence),
-            record: out.record,
-            replayed: out.replayed,
+            position: Position(dispatched.sequence),
+            record: dispatched.record,
+            replayed: dispatched.replayed,
         }
     }
 
@@ -122,8 +127,8 @@ impl Reader {
         let chunk = self.chunk.as_mut()?;
         let mut index = self.queue.shared.index();
         while let Some(stored) = chunk.records.pop_front() {
-            if let Some(out) = index.dispatch(self.queue.id, &stored) {
-                return Some(out);
+            if let Some(dispatched) = index.dispatch(self.queue.id, &stored) {
+                return Some(dispatched);
             }
         }
         drop(index);
@@ -137,42 +142,45 @@ impl Reader {
             self.is_draining = true;
             let shared = &self.queue.shared;
             let mut index = shared.index();
-            index.scanned(self.queue.id, chunk.end);
-            let missed = std::mem::take(&mut index.missed);
+            index.finish_scan(self.queue.id, chunk.end);
+            let corruptions = std::mem::take(&mut index.unreported_corruptions);
             drop(index);
-            for damage in missed {
-                shared.metrics.record_corruption(damage);
+
+            for corruption in corruptions {
+                shared.metrics.record_corruption(corruption);
             }
-            self.queue.shared.nudge();
+            self.queue.shared.schedule_progress_write();
         }
     }
 
     /// Takes the next chunk if it has arrived and prefetches the following one. Returns false if no
     /// chunk is available.
     fn take_chunk(&mut self) -> Result<bool, Error> {
-        if self.coming.is_none() {
+        if self.pending_fetch.is_none() {
             self.fetch(0);
         }
-        let Some(coming) = self.coming.as_mut() else {
+        let Some(pending_fetch) = self.pending_fetch.as_mut() else {
             return Ok(false);
         };
-        let answer = match coming.try_recv() {
-            Ok(answer) => answer,
+
+        let result = match pending_fetch.try_recv() {
+            Ok(result) => result,
             Err(TryRecvError::Empty) => return Ok(false),
             Err(TryRecvError::Closed) => Err(Error::Closed),
         };
-        self.receive(answer).map(|()| true)
+        self.receive(result).map(|()| true)
     }
 
-    fn receive(&mut self, answer: Result<RecordChunk, Error>) -> Result<(), Error> {
-        self.coming = None;
-        let chunk = answer?;
+    fn receive(&mut self, result: Result<RecordChunk, Error>) -> Result<(), Error> {
+        self.pending_fetch = None;
+        let chunk = result?;
         let end = chunk.end;
         self.chunk = Some(chunk);
+
         let shared = &self.queue.shared;
         // Without memory for a second chunk, the next one is fetched when this one is exhausted.
-        let held = shared.chunks.load(Ordering::Relaxed);
-        if self.is_draining && held <= shared.options.chunks_bytes / 2 {
+        let held_bytes = shared.chunks.load(Ordering::Relaxed);
+        if self.is_draining && held_bytes <= shared.options.chunks_bytes / 2 {
             self.fetch(end);
         }
         Ok(())
@@ -181,13 +189,14 @@ impl Reader {
     fn fetch(&mut self, after: u64) {
         let shared = &self.queue.shared;
         let mut index = shared.index();
-        let reading = index.reading(self.queue.id, after, shared.options.tail_bytes);
+        let range = index.plan_read(self.queue.id, after, shared.options.tail_bytes);
         drop(index);
-        let held = shared.chunks.load(Ordering::Relaxed);
-        let share = shared.options.chunks_bytes.saturating_sub(held) / CHUNK_PART;
+
+        let held_bytes = shared.chunks.load(Ordering::Relaxed);
+        let share = shared.options.chunks_bytes.saturating_sub(held_bytes) / CHUNK_PART;
         let bytes = share.clamp(READ_CHUNK_BYTES_MIN, READ_CHUNK_BYTES);
-        let reading = reading.map(|reading| ReadRange { bytes, ..reading });
-        self.coming = reading.map(|reading| shared.fetcher.fetch(shared, reading));
+        let range = range.map(|range| ReadRange { bytes, ..range });
+        self.pending_fetch = range.map(|range| shared.fetcher.fetch(shared, range));
     }
 
     /// Waits until something may have changed.
@@ -195,10 +204,11 @@ impl Reader {
         if self.queue.shared.is_closed() {
             return Err(Error::Closed);
         }
-        if let Some(coming) = self.coming.as_mut() {
-            let answer = coming.await.unwrap_or(Err(Error::Closed));
-            return self.receive(answer);
+        if let Some(pending_fetch) = self.pending_fetch.as_mut() {
+            let result = pending_fetch.await.unwrap_or(Err(Error::Closed));
+            return self.receive(result);
         }
+
         if !self
             .queue
             .shared
@@ -210,6 +220,7 @@ impl Reader {
                 queue: self.queue.name.to_string(),
             });
         }
+
         self.queue.wake.notified().await;
         Ok(())
     }
@@ -221,7 +232,7 @@ impl Drop for Reader {
         let Some(queue) = index.queues.get_mut(&self.queue.id) else {
             return;
         };
-        queue.reader = false;
+        queue.has_reader = false;
         let freed = queue.rewind();
         index.tails_bytes -= freed;
         drop(index);

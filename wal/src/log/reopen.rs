@@ -24,7 +24,7 @@ use crate::recovery::replay;
 use crate::store::{RecoveryMode, RocksStore, StoreError};
 
 /// The delay before a failed store is reopened.
-const REST: Duration = Duration::from_millis(250);
+const REOPEN_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The file that marks a directory as a RocksDB database.
 const CURRENT: &str = "CURRENT";
@@ -36,124 +36,130 @@ const REOPEN_BYTES: u64 = 4 << 20;
 pub(crate) struct ReopenState {
     reason: String,
     /// Tolerant after corruption, since a strict open would fail again.
-    care: RecoveryMode,
-    next: Instant,
+    recovery_mode: RecoveryMode,
+    next_attempt: Instant,
     /// The failed store, until its last reader releases it.
-    old: Option<Arc<RocksStore>>,
+    old_store: Option<Arc<RocksStore>>,
 }
 
 impl ReopenState {
     /// The time of the next attempt.
     pub(crate) fn due(&self) -> Instant {
-        self.next
+        self.next_attempt
     }
 }
 
 impl WalWriter {
     /// Checks that the store is writable.
-    pub(crate) fn alive(&mut self) -> Result<(), CommitError> {
+    pub(crate) fn ensure_open(&mut self) -> Result<(), CommitError> {
         if self
-            .revival
+            .reopen_state
             .as_ref()
-            .is_some_and(|revival| revival.next <= Instant::now())
+            .is_some_and(|reopen_state| reopen_state.next_attempt <= Instant::now())
         {
-            self.revive();
+            self.try_reopen();
         }
-        if let Some(revival) = &self.revival {
-            return Err(CommitError::Unavailable(revival.reason.clone()));
+        if let Some(reopen_state) = &self.reopen_state {
+            return Err(CommitError::Unavailable(reopen_state.reason.clone()));
         }
         Ok(())
     }
 
     /// Checks that new data can be written.
-    pub(crate) fn ready(&mut self) -> Result<(), CommitError> {
-        self.alive()?;
+    pub(crate) fn ensure_writable(&mut self) -> Result<(), CommitError> {
+        self.ensure_open()?;
         if self.space.is_full() {
             // Reclaim as much space as possible now.
-            self.trimmer.hurry();
+            self.trimmer.force_next_trim();
             self.shared
                 .metrics
                 .set_health(Some(CommitError::DiskFull.to_string()));
             return Err(CommitError::DiskFull);
         }
+
         self.shared.metrics.set_health(None);
         Ok(())
     }
 
     /// Records a failed write. The store stays readable until it is reopened.
-    pub(crate) fn broken(&mut self, error: &StoreError) -> CommitError {
+    pub(crate) fn handle_write_error(&mut self, error: &StoreError) -> CommitError {
         let reason = error.message.clone();
         self.shared.metrics.set_health(Some(reason.clone()));
+
         // The group's sequences are not reused, because the disk may have them.
         let mut index = self.shared.index();
         index.dirty = index.queues.keys().copied().collect();
-        index.tallies.forget_written();
+        index.counters.mark_all_dirty();
         drop(index);
-        self.revival = Some(ReopenState {
-            care: if error.damage {
+
+        self.reopen_state = Some(ReopenState {
+            recovery_mode: if error.is_corruption {
                 RecoveryMode::Tolerant
             } else {
                 RecoveryMode::Strict
             },
             reason: reason.clone(),
-            next: Instant::now() + REST,
-            old: None,
+            next_attempt: Instant::now() + REOPEN_BACKOFF,
+            old_store: None,
         });
         CommitError::Unavailable(reason)
     }
 
     /// Tries to reopen a failed store.
-    pub(crate) fn revive(&mut self) {
-        let Some(mut revival) = self.revival.take() else {
+    pub(crate) fn try_reopen(&mut self) {
+        let Some(mut reopen_state) = self.reopen_state.take() else {
             return;
         };
-        revival.next = Instant::now() + REST;
+
+        reopen_state.next_attempt = Instant::now() + REOPEN_BACKOFF;
         if self.space.is_full() || self.space.free() < REOPEN_BYTES {
             // Opening needs space too. Until then, keep the old store readable.
-            revival.reason = CommitError::DiskFull.to_string();
-            self.revival = Some(revival);
+            reopen_state.reason = CommitError::DiskFull.to_string();
+            self.reopen_state = Some(reopen_state);
             return;
         }
+
         // The replay redoes the checkpoint, whatever its result.
         let _ = self.appender.await_checkpoint();
         if let Some(old) = self.shared.swap_store(None) {
-            revival.old = Some(old);
+            reopen_state.old_store = Some(old);
         }
-        match revival.old.take().map(Arc::try_unwrap) {
-            Some(Err(held)) => {
+        match reopen_state.old_store.take().map(Arc::try_unwrap) {
+            Some(Err(in_use)) => {
                 // A reader is still reading a chunk.
-                revival.old = Some(held);
-                revival.next = Instant::now() + Duration::from_millis(10);
-                self.revival = Some(revival);
+                reopen_state.old_store = Some(in_use);
+                reopen_state.next_attempt = Instant::now() + Duration::from_millis(10);
+                self.reopen_state = Some(reopen_state);
                 return;
             }
             Some(Ok(store)) => drop(store),
             None => {}
         }
-        match self.reopen(revival.care) {
+
+        match self.reopen(reopen_state.recovery_mode) {
             Ok(()) => {
                 self.shared.metrics.set_health(None);
                 crate::log::metrics::WalMetrics::add(&self.shared.metrics.reopened, 1);
             }
             Err(error) => {
                 tracing::warn!(reason = error.message, "failed to reopen the WAL; retrying");
-                if error.damage {
-                    revival.care = RecoveryMode::Tolerant;
+                if error.is_corruption {
+                    reopen_state.recovery_mode = RecoveryMode::Tolerant;
                     self.shared
                         .metrics
-                        .found(Corruption::of_store(&error.message));
+                        .report_corruption(Corruption::from_store_error(&error.message));
                 }
                 self.shared.metrics.set_health(Some(error.message.clone()));
-                revival.reason = error.message;
-                self.revival = Some(revival);
+                reopen_state.reason = error.message;
+                self.reopen_state = Some(reopen_state);
             }
         }
     }
 
     /// Checks that this is the same disk. A disappearing disk may falsely confirm one last group,
     /// but never more.
-    fn check_disk(&self, found: &LoadedMetadata) -> Result<(), StoreError> {
-        if found.clock.sequence > self.mark.before() {
+    fn check_disk(&self, on_disk: &LoadedMetadata) -> Result<(), StoreError> {
+        if on_disk.next_ids.sequence > self.high_watermark.previous_sequence() {
             return Ok(());
         }
         Err(StoreError::other(&format!(
@@ -163,7 +169,7 @@ impl WalWriter {
         )))
     }
 
-    fn reopen(&mut self, care: RecoveryMode) -> Result<(), StoreError> {
+    fn reopen(&mut self, recovery_mode: RecoveryMode) -> Result<(), StoreError> {
         let path = recovery::store_path(&self.shared.options.path);
         // An unmounted disk leaves an empty directory. Creating a new WAL there would lose all
         // pending data.
@@ -173,67 +179,78 @@ impl WalWriter {
                 path.display()
             )));
         }
-        let store = RocksStore::open(&path, &self.shared.options, care)?;
-        let marked = self.mark.marked();
-        let mut replayed = replay::recover(&self.shared.options.path, &store, marked.sequence)?;
+
+        let store = RocksStore::open(&path, &self.shared.options, recovery_mode)?;
+        let watermark = self.high_watermark.value();
+        let mut replayed = replay::recover(&self.shared.options.path, &store, watermark.sequence)?;
         if !replayed.has_gaps {
             // Check before writing, or every attempt would write to the wrong disk.
-            let mut found = load::parse(store.notes()?)?;
-            load::compare(&store, marked.sequence, &mut found)?;
-            self.check_disk(&found)?;
+            let mut on_disk = load::parse(store.read_metadata()?)?;
+            load::reconcile_bulk_files(&store, watermark.sequence, &mut on_disk)?;
+            self.check_disk(&on_disk)?;
         }
+
         // After a failed sync, the page cache may hold segment data that the disk does not.
         replayed.store(&store, &self.shared.options)?;
         if replayed.has_gaps {
-            let (path, marked) = (&self.shared.options.path, Some(marked.sequence));
-            rebuild::load(&store, path, marked, &mut replayed.damage)?;
+            let path = &self.shared.options.path;
+            let watermark = Some(watermark.sequence);
+            rebuild::load(&store, path, watermark, &mut replayed.corruptions)?;
         }
-        let loaded = load::load(&store, marked.sequence)?;
+
+        let loaded = load::load(&store, watermark.sequence)?;
         self.check_disk(&loaded)?;
-        if loaded.clock.sequence <= marked.sequence {
-            self.shared.metrics.found(Corruption {
-                sequences: Some((loaded.clock.sequence, marked.sequence)),
-                records: Some(marked.sequence + 1 - loaded.clock.sequence),
+        if loaded.next_ids.sequence <= watermark.sequence {
+            self.shared.metrics.report_corruption(Corruption {
+                sequences: Some((loaded.next_ids.sequence, watermark.sequence)),
+                records: Some(watermark.sequence + 1 - loaded.next_ids.sequence),
                 ..Corruption::new(
                     None,
                     "the disk lost the latest records after a successful fsync",
                 )
             });
         }
+
         let path = &self.shared.options.path;
-        let moved = self.mark.move_to(&recovery::mark_path(path));
-        if let Err(error) = moved.and_then(|()| self.shared.handed.move_to(path)) {
+        let moved = self
+            .high_watermark
+            .move_to(&recovery::high_watermark_path(path));
+        if let Err(error) = moved.and_then(|()| self.shared.read_watermark.move_to(path)) {
             return Err(StoreError::other(&format!(
                 "cannot open the WAL's high watermark: {error}"
             )));
         }
-        if !replayed.damage.is_empty() {
-            let aside = quarantine::pending(path);
-            quarantine::add_segments(path, &aside, &replayed.damage);
-            quarantine::keep(path, &aside, None);
+
+        if !replayed.corruptions.is_empty() {
+            let pending_path = quarantine::pending_path(path);
+            quarantine::add_segments(path, &pending_path, &replayed.corruptions);
+            quarantine::commit_pending(path, &pending_path, None);
         }
-        self.appender = SegmentAppender::begin(&self.shared.options, &store, &replayed)?;
-        for damage in replayed.damage {
-            self.shared.metrics.found(damage);
+
+        self.appender = SegmentAppender::open(&self.shared.options, &store, &replayed)?;
+        for corruption in replayed.corruptions {
+            self.shared.metrics.report_corruption(corruption);
         }
-        self.once = Deduplicator::of(&store, &self.shared.options);
+        self.deduplicator = Deduplicator::load(&store, &self.shared.options);
+
         let mut index = self.shared.index();
         index.reconcile(loaded);
         // Rewrite all metadata: the disk may also have silently lost an entry such as a queue's
         // definition.
         let changes = AtomicWriteBatch {
-            notes: index.all_notes().collect(),
+            metadata: index.encode_metadata().collect(),
             ..AtomicWriteBatch::default()
         };
-        let wake: Vec<_> = index
+        let readers: Vec<_> = index
             .queues
             .values()
             .map(|queue| queue.wake.clone())
             .collect();
         drop(index);
+
         store.write(&changes, true)?;
         self.shared.swap_store(Some(store));
-        for reader in wake {
+        for reader in readers {
             reader.notify_one();
         }
         Ok(())

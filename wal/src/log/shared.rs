@@ -15,7 +15,7 @@ use crate::store::RocksStore;
 use crate::store::read_watermark::ReadWatermark;
 
 /// Polling interval while waiting for a reader to finish its chunk.
-const LET_GO: Duration = Duration::from_millis(1);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) struct SharedState {
     pub(crate) options: Options,
@@ -25,7 +25,7 @@ pub(crate) struct SharedState {
     pub(crate) inbox: mpsc::Sender<WriterJob>,
     pub(crate) arrivals: CommitCounter,
     pub(crate) fetcher: RecordFetcher,
-    pub(crate) handed: ReadWatermark,
+    pub(crate) read_watermark: ReadWatermark,
     pub(crate) metrics: WalMetrics,
     /// Bytes that readers have read from disk but not yet dispatched.
     pub(crate) chunks: Arc<AtomicUsize>,
@@ -36,11 +36,11 @@ pub(crate) struct SharedState {
     /// See [`crate::enable_lockstep`].
     pub(crate) is_lockstep: bool,
     /// The number of completed trims when files were last reclaimed.
-    pub(crate) given_back: AtomicU64,
+    pub(crate) reclaimed: AtomicU64,
     /// Whether the writer has been notified of unwritten progress.
-    nudged: AtomicBool,
+    progress_scheduled: AtomicBool,
     /// Whether the writer has been notified of changed counters.
-    counted: AtomicBool,
+    counters_scheduled: AtomicBool,
     closed: AtomicBool,
 }
 
@@ -49,7 +49,7 @@ impl SharedState {
         options: Options,
         index: WalIndex,
         store: RocksStore,
-        handed: ReadWatermark,
+        read_watermark: ReadWatermark,
         inbox: mpsc::Sender<WriterJob>,
     ) -> Self {
         Self {
@@ -59,15 +59,15 @@ impl SharedState {
             inbox,
             arrivals: CommitCounter::default(),
             fetcher: RecordFetcher::default(),
-            handed,
+            read_watermark,
             metrics: WalMetrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),
             in_progress: AtomicUsize::new(0),
             is_lockstep: crate::lockstep::is_enabled(),
-            given_back: AtomicU64::new(0),
-            nudged: AtomicBool::new(false),
-            counted: AtomicBool::new(false),
+            reclaimed: AtomicU64::new(0),
+            progress_scheduled: AtomicBool::new(false),
+            counters_scheduled: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
     }
@@ -98,26 +98,26 @@ impl SharedState {
     }
 
     /// Notifies the writer, once, of unwritten progress.
-    pub(crate) fn nudge(&self) {
-        self.tell_once(&self.nudged, PROGRESS_DELAY);
+    pub(crate) fn schedule_progress_write(&self) {
+        self.schedule_once(&self.progress_scheduled, PROGRESS_DELAY);
     }
 
     /// Notifies the writer, once, of changed counters.
-    pub(crate) fn nudge_counts(&self) {
-        self.tell_once(&self.counted, COUNTS_DELAY);
+    pub(crate) fn schedule_counter_write(&self) {
+        self.schedule_once(&self.counters_scheduled, COUNTS_DELAY);
     }
 
-    fn tell_once(&self, told: &AtomicBool, delay: Duration) {
-        if !told.swap(true, Ordering::AcqRel) {
+    fn schedule_once(&self, is_scheduled: &AtomicBool, delay: Duration) {
+        if !is_scheduled.swap(true, Ordering::AcqRel) {
             // A closed inbox means that the WAL is closed, and closing wrote all progress.
             let _ = self.inbox.send(WriterJob::Progress { delay });
         }
     }
 
     /// Clears the notifications before the writer writes all progress.
-    pub(crate) fn take_nudge(&self) {
-        self.nudged.store(false, Ordering::Release);
-        self.counted.store(false, Ordering::Release);
+    pub(crate) fn clear_scheduled_writes(&self) {
+        self.progress_scheduled.store(false, Ordering::Release);
+        self.counters_scheduled.store(false, Ordering::Release);
     }
 
     pub(crate) fn wait_in_lockstep(&self) {
@@ -132,17 +132,19 @@ impl SharedState {
     }
 
     /// Closes the store once no reader uses it, and wakes all waiters.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn close_store(&self) {
         self.closed.store(true, Ordering::Release);
         self.fetcher.close();
+
         let mut store = self.swap_store(None);
-        while let Some(held) = store.take() {
-            if let Err(held) = Arc::try_unwrap(held) {
+        while let Some(reference) = store.take() {
+            if let Err(reference) = Arc::try_unwrap(reference) {
                 // A reader is still reading a chunk.
-                std::thread::sleep(LET_GO);
-                store = Some(held);
+                std::thread::sleep(CLOSE_POLL_INTERVAL);
+                store = Some(reference);
             }
         }
+
         for queue in self.index().queues.values() {
             queue.wake.notify_one();
         }

@@ -127,14 +127,20 @@ impl WalStats {
     }
 }
 
-pub(crate) fn of_queue(index: &WalIndex, queue: &QueueState) -> QueueStats {
+pub(crate) fn collect_queue_stats(index: &WalIndex, queue: &QueueState) -> QueueStats {
     let pending = index.pending(queue);
-    let requeued = queue.live.dropped.get(REQUEUED).copied().unwrap_or(0);
+    let requeued = queue
+        .live_ledger
+        .dropped
+        .get(REQUEUED)
+        .copied()
+        .unwrap_or(0);
     let dropped = queue
-        .live
+        .live_ledger
         .dropped
         .iter()
         .filter(|(reason, _)| &***reason != REQUEUED);
+
     QueueStats {
         name: queue.name.to_string(),
         opened: queue.opened,
@@ -146,8 +152,8 @@ pub(crate) fn of_queue(index: &WalIndex, queue: &QueueState) -> QueueStats {
             0 => None,
             _ => index.oldest_ms(queue).map(from_millis),
         },
-        accepted: queue.kept.accepted.saturating_sub(requeued),
-        delivered: queue.live.delivered,
+        accepted: queue.persisted_ledger.accepted.saturating_sub(requeued),
+        delivered: queue.live_ledger.delivered,
         dropped: dropped
             .map(|(reason, items)| (reason.to_string(), *items))
             .collect(),

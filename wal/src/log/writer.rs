@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::error::{CommitError, Error};
 use crate::format::frame::AtomicWriteBatch;
-use crate::format::metadata::{MetadataKey, encode_tally};
+use crate::format::metadata::{MetadataKey, encode_counter};
 use crate::format::record::{StoredRecord, to_millis};
 use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
@@ -81,7 +81,7 @@ pub(crate) struct WalWriter {
     pub(crate) shared: Arc<SharedState>,
     inbox: Receiver<WriterJob>,
     /// A job received while a group was being batched.
-    held: Option<WriterJob>,
+    deferred_job: Option<WriterJob>,
     /// The deadline for writing progress.
     progress_due: Option<Instant>,
     /// When progress was last written.
@@ -93,12 +93,12 @@ pub(crate) struct WalWriter {
     /// When the eviction of an orphaned queue was last logged.
     pub(crate) eviction_logged: Option<Instant>,
     pub(crate) appender: SegmentAppender,
-    pub(crate) once: Deduplicator,
+    pub(crate) deduplicator: Deduplicator,
     pub(crate) space: DiskSpace,
     is_closing: bool,
-    pub(crate) mark: HighWatermark,
+    pub(crate) high_watermark: HighWatermark,
     pub(crate) trimmer: Trimmer,
-    pub(crate) revival: Option<ReopenState>,
+    pub(crate) reopen_state: Option<ReopenState>,
 }
 
 impl WalWriter {
@@ -106,27 +106,27 @@ impl WalWriter {
         shared: Arc<SharedState>,
         inbox: Receiver<WriterJob>,
         appender: SegmentAppender,
-        mark: HighWatermark,
-        once: Deduplicator,
+        high_watermark: HighWatermark,
+        deduplicator: Deduplicator,
     ) -> Self {
         let space = DiskSpace::new(&shared.options);
         let trimmer = Trimmer::new(shared.options.memtable_bytes);
         Self {
             shared,
             inbox,
-            held: None,
+            deferred_job: None,
             progress_due: None,
             progress_written: None,
             linger: None,
             live_bytes_max: None,
             eviction_logged: None,
             appender,
-            once,
+            deduplicator,
             space,
             is_closing: false,
-            mark,
+            high_watermark,
             trimmer,
-            revival: None,
+            reopen_state: None,
         }
     }
 
@@ -136,6 +136,7 @@ impl WalWriter {
             if self.progress_due.is_some_and(|due| due <= Instant::now()) {
                 self.write_progress(false);
             }
+
             match self.next_job() {
                 Ok(WriterJob::Commit(first)) => self.write_group(first),
                 Ok(WriterJob::Progress { delay }) => self.expect_progress(delay),
@@ -158,10 +159,10 @@ impl WalWriter {
                     let _ = reply.send(());
                 }
                 Ok(WriterJob::CheckWritable { syncs, reply }) => {
-                    if syncs && self.ready().is_ok() {
+                    if syncs && self.ensure_writable().is_ok() {
                         self.write_progress(true);
                     }
-                    let _ = reply.send(self.ready());
+                    let _ = reply.send(self.ensure_writable());
                 }
                 Ok(WriterJob::Expire { id, before_ms }) => self.expire(id, before_ms),
                 #[cfg(test)]
@@ -178,19 +179,21 @@ impl WalWriter {
     }
 
     fn next_job(&mut self) -> Result<WriterJob, RecvTimeoutError> {
-        if let Some(job) = self.held.take() {
+        if let Some(job) = self.deferred_job.take() {
             return Ok(job);
         }
         if let Ok(job) = self.inbox.try_recv() {
             return Ok(job);
         }
+
         // Linger before receiving, so that the first returning caller does not wake the writer
         // needlessly.
         if let Some(linger) = self.linger.take() {
             self.shared.arrivals.wait(&linger, 0);
         }
-        let due = match &self.revival {
-            Some(revival) => [Some(revival.due()), None],
+
+        let due = match &self.reopen_state {
+            Some(reopen_state) => [Some(reopen_state.due()), None],
             None => [self.progress_due, self.trimmer.due_at(&self.shared.index())],
         };
         match due.into_iter().flatten().min() {
@@ -216,6 +219,7 @@ impl WalWriter {
         } else {
             delay
         };
+
         let now = Instant::now();
         let due = self
             .progress_written
@@ -224,8 +228,8 @@ impl WalWriter {
     }
 
     fn on_timer(&mut self) {
-        if self.revival.is_some() {
-            self.revive();
+        if self.reopen_state.is_some() {
+            self.try_reopen();
         }
         self.write_progress(false);
     }
@@ -251,18 +255,19 @@ impl WalWriter {
                 // The group carries the progress unless it is refused.
                 WriterJob::Progress { delay } => self.expect_progress(delay),
                 other => {
-                    self.held = Some(other);
+                    self.deferred_job = Some(other);
                     break;
                 }
             }
         }
+
         let commits = submissions.len();
         self.commit(submissions);
         self.shared.in_progress.fetch_sub(commits, Ordering::AcqRel);
     }
 
     fn commit(&mut self, submissions: Vec<CommitSubmission>) {
-        if let Err(error) = self.ready() {
+        if let Err(error) = self.ensure_writable() {
             if error == CommitError::DiskFull && !self.evict_expendable(None, 1) {
                 self.evict_orphan(0);
             }
@@ -271,16 +276,23 @@ impl WalWriter {
             }
             return;
         }
-        let (options, disk_bytes) = (&self.shared.options, self.space.available());
+
+        let options = &self.shared.options;
+        let disk_bytes = self.space.available();
         let mut group = CommitGroup::new(
             &self.shared.index(),
             options,
             disk_bytes,
             self.live_bytes_max,
         );
-        self.once.forget(to_millis(SystemTime::now()));
+
+        self.deduplicator
+            .evict_expired(to_millis(SystemTime::now()));
         for submission in submissions {
-            if submission.key.is_some_and(|key| self.once.knows(key)) {
+            if submission
+                .key
+                .is_some_and(|key| self.deduplicator.contains(key))
+            {
                 // The original may be in this group, so reply together with the group.
                 WalMetrics::add(&self.shared.metrics.duplicates, 1);
                 group.replies.push((submission.reply, Committed::Duplicate));
@@ -288,23 +300,25 @@ impl WalWriter {
             }
             match self.admit(&mut group, &submission) {
                 Ok(()) => {
-                    self.once.enter(submission.key);
-                    self.shared.index().enter(&mut group, submission);
+                    self.deduplicator.insert(submission.key);
+                    self.shared.index().add_to_group(&mut group, submission);
                 }
                 Err(error) => drop(submission.reply.send(Err(error))),
             }
         }
+
         self.live_bytes_max = Some(group.live_bytes_max());
         let replies = std::mem::take(&mut group.replies);
         let result = if group.records.is_empty() {
-            self.once.take_back(&group.keys);
+            self.deduplicator.roll_back(&group.keys);
             self.expect_progress(PROGRESS_DELAY);
             Ok(())
         } else {
             self.write(group)
         };
-        let longest = self.shared.options.linger;
-        self.linger = self.shared.arrivals.expect(replies.len(), longest);
+
+        let max_wait = self.shared.options.linger;
+        self.linger = self.shared.arrivals.expect(replies.len(), max_wait);
         for (reply, committed) in replies {
             // The data is committed even if the caller has gone.
             let _ = reply.send(result.clone().map(|()| committed));
@@ -313,83 +327,95 @@ impl WalWriter {
 
     /// Writes a group together with all progress, and makes it visible to readers.
     fn write(&mut self, mut group: CommitGroup) -> Result<(), CommitError> {
-        let mut changes = self.changes(Some(&group));
+        let mut changes = self.collect_changes(Some(&group));
         let keys = std::mem::take(&mut group.keys);
-        let first = group
+        let first_sequence = group
             .records
             .first()
-            .map_or(0, |stored| stored.place.sequence);
+            .map_or(0, |stored| stored.key.sequence);
         let now_ms = to_millis(SystemTime::now());
         if !keys.is_empty() {
-            let note = dedup::encode(now_ms, &keys);
-            changes.notes.push((MetadataKey::Keys(first), note));
+            let value = dedup::encode(now_ms, &keys);
+            changes
+                .metadata
+                .push((MetadataKey::Keys(first_sequence), value));
         }
-        let began = Instant::now();
+
+        let started_at = Instant::now();
         let (small, large) = group.split(&self.shared.index(), &self.shared.options);
         changes.records = small;
         // Bulk files are valid only once the metadata refers to them, so write it last.
         let written = large.values().try_for_each(|records| self.ingest(records));
-        let sequences = first..first + group.records.len() as u64;
+        let sequences = first_sequence..first_sequence + group.records.len() as u64;
         let append = |()| {
             self.appender
                 .append(&self.shared, &changes, sequences, true)
         };
+
         if let Err(error) = written.and_then(append) {
-            for (tally, count) in &group.tallies {
-                tally.cell.take_back(*count);
+            for (counter, count) in &group.counters {
+                counter.cell.roll_back(*count);
             }
-            self.once.take_back(&keys);
-            return Err(self.broken(&error));
+            self.deduplicator.roll_back(&keys);
+            return Err(self.handle_write_error(&error));
         }
-        self.shared.metrics.synced(began.elapsed());
-        self.once.publish(first, now_ms, keys);
-        self.once.forget(now_ms);
-        self.shared.metrics.remember(&self.once);
+
+        self.shared.metrics.observe_sync(started_at.elapsed());
+        self.deduplicator.publish(first_sequence, now_ms, keys);
+        self.deduplicator.evict_expired(now_ms);
+        self.shared.metrics.observe_deduplicator(&self.deduplicator);
+
         let mut index = self.shared.index();
-        let wake = index.publish(&group, &self.shared.options);
-        let durable = index.clock.sequence - 1;
-        self.trimmer.done(&mut index, &changes.trims);
+        let readers = index.publish(&group, &self.shared.options);
+        let durable = index.next_ids.sequence - 1;
+        self.trimmer.record_trims(&mut index, &changes.trims);
         drop(index);
-        for reader in wake {
+
+        for reader in readers {
             reader.notify_one();
         }
+
         let metrics = &self.shared.metrics;
         WalMetrics::add(&metrics.groups, 1);
         WalMetrics::add(&metrics.commits, group.commits);
         WalMetrics::add(&metrics.records, group.records.len() as u64);
         WalMetrics::add(&metrics.bytes, group.bytes);
-        self.mark.set(durable, group.records.len() as u64);
+
+        self.high_watermark.set(durable, group.records.len() as u64);
         self.space.wrote(group.bytes);
         Ok(())
     }
 
     /// The metadata and trims to write now, including those of a group.
-    fn changes(&mut self, group: Option<&CommitGroup>) -> AtomicWriteBatch {
+    fn collect_changes(&mut self, group: Option<&CommitGroup>) -> AtomicWriteBatch {
         self.progress_due = None;
         self.progress_written = Some(Instant::now());
-        self.shared.take_nudge();
+        self.shared.clear_scheduled_writes();
+
         let mut index = self.shared.index();
-        let mut moved = std::mem::take(&mut index.dirty);
+        let mut changed_queues = std::mem::take(&mut index.dirty);
         let mut changes = AtomicWriteBatch::default();
         if let Some(group) = group {
-            moved.extend(group.added.keys());
+            changed_queues.extend(group.added.keys());
             for (id, head) in &group.heads {
-                index.stream_notes(*id, *head, &mut changes.notes);
+                index.encode_stream(*id, *head, &mut changes.metadata);
             }
             changes
-                .notes
-                .push((MetadataKey::Clock, index.clock.encode()));
+                .metadata
+                .push((MetadataKey::Clock, index.next_ids.encode()));
         }
-        let nothing = BTreeMap::new();
-        let added = group.map_or(&nothing, |group| &group.added);
-        index.progress_notes(&moved, added, &mut changes.notes);
-        for (number, name, count) in index.tallies.changed() {
+
+        let no_additions = BTreeMap::new();
+        let added = group.map_or(&no_additions, |group| &group.added);
+        index.encode_progress(&changed_queues, added, &mut changes.metadata);
+        for (number, name, count) in index.counters.changed() {
             changes
-                .notes
-                .push((MetadataKey::Tally(number), encode_tally(name, count)));
+                .metadata
+                .push((MetadataKey::Counter(number), encode_counter(name, count)));
         }
-        changes.trims = self.trimmer.due(&index);
-        changes.keys_below = self.once.due();
+
+        changes.trims = self.trimmer.take_due_trims(&index);
+        changes.keys_below = self.deduplicator.take_trim_point();
         changes
     }
 
@@ -410,50 +436,58 @@ impl WalWriter {
 
     /// Writes all progress.
     pub(crate) fn write_progress(&mut self, sync: bool) {
-        if self.revival.is_some() {
+        if self.reopen_state.is_some() {
             // The index keeps the progress, which is written once the store is reopened.
             self.progress_due = None;
-            self.shared.take_nudge();
+            self.shared.clear_scheduled_writes();
             return;
         }
-        let mut changes = self.changes(None);
+
+        let mut changes = self.collect_changes(None);
         if self.is_closing {
-            self.shared.index().closing_notes(&mut changes.notes);
+            self.shared
+                .index()
+                .encode_final_progress(&mut changes.metadata);
         }
-        let nothing = changes.notes.is_empty() && changes.trims.is_empty();
-        if nothing && changes.keys_below.is_none() && !sync {
+        let is_empty = changes.metadata.is_empty() && changes.trims.is_empty();
+        if is_empty && changes.keys_below.is_none() && !sync {
             return;
         }
+
         // Cursors and the high watermark pass the sequences of a failed group, so these must not be
         // reused after a restart.
-        let clock = self.shared.index().clock;
-        changes.notes.push((MetadataKey::Clock, clock.encode()));
+        let next_ids = self.shared.index().next_ids;
+        changes
+            .metadata
+            .push((MetadataKey::Clock, next_ids.encode()));
         match self.put(&changes, sync) {
-            Ok(()) => self.trimmer.done(&mut self.shared.index(), &changes.trims),
-            Err(error) => drop(self.broken(&error)),
+            Ok(()) => self
+                .trimmer
+                .record_trims(&mut self.shared.index(), &changes.trims),
+            Err(error) => drop(self.handle_write_error(&error)),
         }
     }
 
     fn close(&mut self) {
-        if self.revival.is_some() {
-            self.revive();
+        if self.reopen_state.is_some() {
+            self.try_reopen();
         }
-        self.trimmer.hurry();
+
+        self.trimmer.force_next_trim();
         self.is_closing = true;
         self.write_progress(true);
         // A failed checkpoint is redone after the restart.
         let _ = self.appender.await_checkpoint();
-        if self.revival.is_none() {
+
+        if self.reopen_state.is_none() {
             let index = self.shared.index();
-            let (durable, notes) = (
-                index.visible - 1,
-                metadata_backup::encode(index.all_notes()),
-            );
+            let durable = index.visible - 1;
+            let metadata = metadata_backup::encode(index.encode_metadata());
             drop(index);
-            if let Err(error) = metadata_backup::write(&self.shared.options.path, &notes) {
+            if let Err(error) = metadata_backup::write(&self.shared.options.path, &metadata) {
                 tracing::warn!(%error, "failed to back up the WAL metadata");
             }
-            self.mark.close(durable);
+            self.high_watermark.close(durable);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
-use super::{OfflineError, Repaired, repair, wait};
+use super::{OfflineError, Repaired, repair, wait_for_commit};
 use crate::error::Error;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
@@ -51,9 +51,9 @@ pub fn adopt(path: &Path, from: &Path) -> Result<Adopted, OfflineError> {
 pub fn adopt_telling(
     path: &Path,
     from: &Path,
-    tell: &dyn Fn(u64, u64),
+    report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
-    adopt_in_order(path, from, &|_| false, tell)
+    adopt_in_order(path, from, &|_| false, report_progress)
 }
 
 /// Like [`adopt_telling`], but the queues whose names `is_ordered` accepts end up sorted by the
@@ -65,13 +65,14 @@ pub fn adopt_in_order(
     path: &Path,
     from: &Path,
     is_ordered: &dyn Fn(&str) -> bool,
-    tell: &dyn Fn(u64, u64),
+    report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
-    let folder = |path: &Path| path.canonicalize().ok();
-    if folder(path).is_some_and(|here| Some(here) == folder(from)) {
+    let canonicalize = |path: &Path| path.canonicalize().ok();
+    if canonicalize(path).is_some_and(|here| Some(here) == canonicalize(from)) {
         let reason = format!("{} cannot adopt itself", path.display());
         return Err(OfflineError::Failed { reason });
     }
+
     let mut adopted = Adopted {
         repaired: repair(from)?,
         ..Adopted::default()
@@ -79,53 +80,67 @@ pub fn adopt_in_order(
     let mut options = Options::new(from);
     // The source is only emptied, so it needs no reserve.
     options.disk_reserve_bytes = 0;
-    let (source, identity) = identified(&options)?;
-    let log = Wal::open(Options::new(path))?;
-    take_over(&log, &source, identity, is_ordered, &mut adopted, tell)?;
+    let (source, identity) = open_with_identity(&options)?;
+
+    let target = Wal::open(Options::new(path))?;
+    transfer_records(
+        &target,
+        &source,
+        identity,
+        is_ordered,
+        &mut adopted,
+        report_progress,
+    )?;
+
     for queue in source.queues() {
         source
             .remove_queue(&queue.name)
-            .map_err(|error| refused("empty the adopted WAL", &error))?;
+            .map_err(|error| wal_failure("empty the adopted WAL", &error))?;
     }
     source.close();
-    log.close();
+    target.close();
     Ok(adopted)
 }
 
 /// Opens a WAL and returns its identity, persisting a new one if necessary.
-fn identified(options: &Options) -> Result<(Wal, u64), OfflineError> {
-    let tally = |log: &Wal| {
-        let tally = log.tally(IDENTITY);
-        tally.map_err(|error| refused("read the adopted WAL's identity", &error))
+fn open_with_identity(options: &Options) -> Result<(Wal, u64), OfflineError> {
+    let open_counter = |wal: &Wal| {
+        let open_counter = wal.tally(IDENTITY);
+        open_counter.map_err(|error| wal_failure("read the adopted WAL's identity", &error))
     };
-    let log = Wal::open(options.clone())?;
-    let identity = tally(&log)?;
+
+    let wal = Wal::open(options.clone())?;
+    let identity = open_counter(&wal)?;
     if identity.get() == 0 {
         identity.add(RandomState::new().hash_one(&options.path) >> 1 | 1);
         drop(identity);
         // Closing syncs the identity.
-        log.close();
-        let log = Wal::open(options.clone())?;
-        let identity = tally(&log)?.get();
-        return Ok((log, identity));
+        wal.close();
+        let wal = Wal::open(options.clone())?;
+        let identity = open_counter(&wal)?.get();
+        return Ok((wal, identity));
     }
     let identity = identity.get();
-    Ok((log, identity))
+    Ok((wal, identity))
 }
 
-fn take_over(
-    log: &Wal,
+fn transfer_records(
+    target: &Wal,
     source: &Wal,
     identity: u64,
     is_ordered: &dyn Fn(&str) -> bool,
     adopted: &mut Adopted,
-    tell: &dyn Fn(u64, u64),
+    report_progress: &dyn Fn(u64, u64),
 ) -> Result<(), OfflineError> {
-    let doing = "adopt the other WAL's queued data";
-    let counter = |name: String| log.tally(&name).map_err(|error| refused(doing, &error));
+    let action = "adopt the other WAL's queued data";
+    let counter = |name: String| {
+        target
+            .tally(&name)
+            .map_err(|error| wal_failure(action, &error))
+    };
     let progress = counter(format!("adopted {identity:016x}"))?;
-    let mut foreign = PendingRecords::of(source, log, &|_| true);
-    foreign.reading.from = foreign.reading.from.max(progress.get());
+    let mut foreign = PendingRecords::new(source, target, &|_| true);
+    foreign.range.from = foreign.range.from.max(progress.get());
 
     let has_backlog = source
         .queues()
@@ -135,22 +150,28 @@ fn take_over(
         .map(|queue| queue.name)
         .filter(|name| is_ordered(name))
         .collect();
-    let mut own = PendingRecords::of(log, log, &|name| merged.contains(name));
+    let mut own = PendingRecords::new(target, target, &|name| merged.contains(name));
+
     // An interrupted run must not take the records that it has already merged for unmerged ones.
     let boundary = counter(format!("adopted {identity:016x} before"))?;
-    let mut new_boundary = own.reading.to;
+    let mut new_boundary = own.range.to;
     if boundary.get() > 0 {
-        (own.reading.to, new_boundary) = (boundary.get(), 0);
+        own.range.to = boundary.get();
+        new_boundary = 0;
     }
 
-    let first = foreign.reading.from;
+    let first = foreign.range.from;
     loop {
-        tell(
-            foreign.reading.from - first,
-            foreign.reading.to.saturating_sub(first),
+        report_progress(
+            foreign.range.from - first,
+            foreign.range.to.saturating_sub(first),
         );
-        let (mut appends, mut taken, mut bytes) = (Vec::new(), Counts::default(), 0);
-        let (mut requeued, mut done) = (Vec::new(), progress.get());
+
+        let mut appends = Vec::new();
+        let mut transferred = Counts::default();
+        let mut bytes = 0;
+        let mut requeued = Vec::new();
+        let mut next_sequence = progress.get();
         while bytes < READ_CHUNK_BYTES as u64 {
             let times = (
                 own.next_time(&mut adopted.damage)?,
@@ -164,38 +185,44 @@ fn take_over(
             let Some(stored) = side.records.pop_front() else {
                 break;
             };
-            let Some(append) = side.heirs.append(&stored)? else {
+            let Some(append) = side.mapping.append(&stored)? else {
                 continue;
             };
+
             bytes += stored.counts.bytes;
             if is_own {
                 requeued.push((append.queues.clone(), stored));
             } else {
-                taken += stored.counts;
-                done = stored.place.sequence + 1;
+                transferred += stored.counts;
+                next_sequence = stored.key.sequence + 1;
             }
             appends.push(append);
         }
+
         if appends.is_empty() {
             // Counters wrap, so this resets it for a later adoption from the same WAL.
             boundary.add(boundary.get().wrapping_neg());
             return Ok(());
         }
-        let counted = vec![
-            (progress.clone(), done - progress.get()),
+
+        let counters = vec![
+            (progress.clone(), next_sequence - progress.get()),
             (boundary.clone(), std::mem::take(&mut new_boundary)),
         ];
-        wait(log.submit(None, appends, counted)).map_err(|error| OfflineError::Failed {
-            reason: format!("cannot {doing}: {error}"),
+        wait_for_commit(target.submit(None, appends, counters)).map_err(|error| {
+            OfflineError::Failed {
+                reason: format!("cannot {action}: {error}"),
+            }
         })?;
-        adopted.taken += taken;
-        let mut index = log.shared().index();
+        adopted.taken += transferred;
+
+        let mut index = target.shared().index();
         for (queues, stored) in requeued {
             for &id in queues.ids() {
                 index.dispatch(id, &stored);
                 index.ack(
                     id,
-                    stored.place.sequence,
+                    stored.key.sequence,
                     Outcome::Dropped { reason: REQUEUED },
                 );
             }
@@ -206,41 +233,46 @@ fn take_over(
 /// The pending records of one WAL, in the order of their sequence numbers.
 struct PendingRecords<'a> {
     wal: &'a Wal,
-    reading: ReadRange,
+    range: ReadRange,
     records: VecDeque<StoredRecord>,
-    heirs: QueueMapping<'a>,
+    mapping: QueueMapping<'a>,
 }
 
 impl<'a> PendingRecords<'a> {
     /// The records of the queues of `wal` that `is_wanted` accepts, to be appended to `target`.
-    fn of(wal: &'a Wal, target: &'a Wal, is_wanted: &dyn Fn(&str) -> bool) -> Self {
-        let mut heirs = QueueMapping::of(wal, target);
-        heirs.queues.retain(|_, (name, _)| is_wanted(name));
-        let mut reading = wal.pending_reading(READ_CHUNK_BYTES);
+    fn new(wal: &'a Wal, target: &'a Wal, is_wanted: &dyn Fn(&str) -> bool) -> Self {
+        let mut mapping = QueueMapping::new(wal, target);
+        mapping.queues.retain(|_, (name, _)| is_wanted(name));
+
+        let mut range = wal.pending_range(READ_CHUNK_BYTES);
         let has_wanted =
-            |members: &Vec<u32>| members.iter().any(|id| heirs.queues.contains_key(id));
-        reading
+            |members: &Vec<u32>| members.iter().any(|id| mapping.queues.contains_key(id));
+        range
             .streams
-            .retain(|stream| heirs.streams.get(stream).is_some_and(has_wanted));
+            .retain(|stream| mapping.streams.get(stream).is_some_and(has_wanted));
+
         Self {
             wal,
-            reading,
+            range,
             records: VecDeque::new(),
-            heirs,
+            mapping,
         }
     }
 
     /// When the next record was accepted, or `None` at the end.
-    fn next_time(&mut self, damage: &mut Vec<Corruption>) -> Result<Option<u64>, OfflineError> {
-        let reading = &mut self.reading;
-        while self.records.is_empty() && reading.from < reading.to && !reading.streams.is_empty() {
+    fn next_time(
+        &mut self,
+        corruptions: &mut Vec<Corruption>,
+    ) -> Result<Option<u64>, OfflineError> {
+        let range = &mut self.range;
+        while self.records.is_empty() && range.from < range.to && !range.streams.is_empty() {
             let store = self.wal.shared().store();
-            let store = store.map_err(|error| refused("read queued data", &error))?;
-            let chunk = fetch::merge(&store, reading, damage);
+            let store = store.map_err(|error| wal_failure("read queued data", &error))?;
+            let chunk = fetch::merge(&store, range, corruptions);
             let chunk = chunk.map_err(|error| OfflineError::Failed {
                 reason: format!("cannot read queued data: {}", error.message),
             })?;
-            reading.from = chunk.end;
+            range.from = chunk.end;
             self.records = chunk.records;
         }
         Ok(self.records.front().map(|stored| stored.accepted_ms))
@@ -249,7 +281,7 @@ impl<'a> PendingRecords<'a> {
 
 /// Maps the source's queues to the target's queues of the same names.
 struct QueueMapping<'a> {
-    log: &'a Wal,
+    target: &'a Wal,
     /// The queues of each stream.
     streams: HashMap<u32, Vec<u32>>,
     /// Each queue's name and first pending sequence.
@@ -258,12 +290,12 @@ struct QueueMapping<'a> {
 }
 
 impl<'a> QueueMapping<'a> {
-    fn of(source: &Wal, log: &'a Wal) -> Self {
+    fn new(source: &Wal, target: &'a Wal) -> Self {
         let index = source.shared().index();
         let streams = index.streams.iter();
         let queues = index.queues.iter();
         Self {
-            log,
+            target,
             streams: streams
                 .map(|(id, stream)| (*id, stream.members.clone()))
                 .collect(),
@@ -276,25 +308,27 @@ impl<'a> QueueMapping<'a> {
 
     /// Builds an append for the queues in which the record is pending, if there are any.
     fn append(&mut self, stored: &StoredRecord) -> Result<Option<Append>, OfflineError> {
-        let members = self.streams.get(&stored.place.stream);
+        let members = self.streams.get(&stored.key.stream);
         let mut queues = Vec::new();
         for member in members.into_iter().flatten() {
             let Some((name, next)) = self.queues.get(member) else {
                 continue;
             };
-            if stored.place.sequence < *next {
+            if stored.key.sequence < *next {
                 continue;
             }
+
             let queue = match self.open.get(member) {
                 Some(queue) => queue.clone(),
                 None => {
-                    let queue = self.log.queue(name, QueueLimits::default());
-                    queue.map_err(|error| refused("open a queue", &error))?
+                    let queue = self.target.queue(name, QueueLimits::default());
+                    queue.map_err(|error| wal_failure("open a queue", &error))?
                 }
             };
             self.open.insert(*member, queue.clone());
             queues.push(queue);
         }
+
         Ok((!queues.is_empty()).then(|| Append {
             queues: queues.into(),
             record: stored.record(),
@@ -302,8 +336,8 @@ impl<'a> QueueMapping<'a> {
     }
 }
 
-fn refused(doing: &str, error: &Error) -> OfflineError {
+fn wal_failure(action: &str, error: &Error) -> OfflineError {
     OfflineError::Failed {
-        reason: format!("cannot {doing}: {error}"),
+        reason: format!("cannot {action}: {error}"),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Contents, OfflineError, ReadOnlyWal, claim};
+use super::{Contents, OfflineError, ReadOnlyWal, lock_directory};
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::log::fetch;
@@ -45,30 +45,35 @@ impl Check {
 /// The WAL does not exist, is in use, or has a newer format. Corruption is not an error.
 pub fn check(path: &Path) -> Result<Check, OfflineError> {
     let mut check = Check::default();
-    let mut opened = match ReadOnlyWal::new(path) {
-        Ok(opened) => opened,
+    let mut wal = match ReadOnlyWal::new(path) {
+        Ok(wal) => wal,
         Err(OfflineError::Damaged { reason, .. }) => {
-            let _lock = claim(path)?;
-            check.damage.push(Corruption::of_store(&reason));
+            let _lock = lock_directory(path)?;
+            check.damage.push(Corruption::from_store_error(&reason));
             check.read_log_files(path, 1, u64::MAX, &ReplayResult::default());
             return Ok(check);
         }
         Err(error) => return Err(error),
     };
-    check.contents = Some(opened.contents());
-    check.missing = opened.missing;
-    if opened.marked.is_none() && opened.index.clock.sequence > 1 {
-        let what = "the high watermark is missing or corrupt, so records lost from the end of \
+
+    check.contents = Some(wal.contents());
+    check.missing = wal.missing;
+    if wal.watermark.is_none() && wal.index.next_ids.sequence > 1 {
+        let description = "the high watermark is missing or corrupt, so records lost from the end of \
                     the WAL cannot be detected";
-        let file = recovery::mark_path(Path::new(""));
-        check.damage.push(Corruption::new(Some(file), what));
+        let file = recovery::high_watermark_path(Path::new(""));
+        check.damage.push(Corruption::new(Some(file), description));
     }
-    let next = opened.index.clock.sequence;
-    check.damage.extend(opened.replayed.damage.iter().cloned());
-    check.read_log_files(path, next, next + check.missing, &opened.replayed);
-    check.torn.extend(opened.replayed.torn.clone());
-    for stream in opened.index.streams.keys() {
-        check.read_stream(&opened, *stream);
+
+    let next = wal.index.next_ids.sequence;
+    check
+        .damage
+        .extend(wal.replayed.corruptions.iter().cloned());
+    check.read_log_files(path, next, next + check.missing, &wal.replayed);
+    check.torn.extend(wal.replayed.torn.clone());
+
+    for stream in wal.index.streams.keys() {
+        check.read_stream(&wal, *stream);
     }
     Ok(check)
 }
@@ -77,81 +82,91 @@ impl Check {
     /// Scans the log files for corruption. The acknowledged sequences `from..to` are missing from
     /// the store.
     fn read_log_files(&mut self, path: &Path, from: u64, to: u64, replayed: &ReplayResult) {
-        let found = match salvage::read(&recovery::store_path(path), |sequence| {
+        let salvaged = match salvage::read(&recovery::store_path(path), |sequence| {
             (from..to).contains(&sequence)
         }) {
-            Ok(found) => found,
+            Ok(salvaged) => salvaged,
             Err(error) => {
-                let what = format!("RocksDB's log files cannot be read: {error}");
-                return self.damage.push(Corruption::new(None, what));
+                let description = format!("RocksDB's log files cannot be read: {error}");
+                return self.damage.push(Corruption::new(None, description));
             }
         };
-        self.torn = found.torn;
-        self.damage.extend(found.damage);
+
+        self.torn = salvaged.torn;
+        self.damage.extend(salvaged.corruptions);
         if self.missing == 0 {
             return;
         }
-        let place = if self.damage.is_empty() {
-            self.torn.first().cloned().unwrap_or_else(|| replayed.cut())
+
+        let location = if self.damage.is_empty() {
+            self.torn
+                .first()
+                .cloned()
+                .unwrap_or_else(|| replayed.describe_truncation())
         } else {
             Corruption::new(
                 None,
                 "the records after the corruption are missing from the store",
             )
         };
-        let whole = found.records.len() as u64;
-        let what = match whole {
-            0 => place.what.clone(),
-            whole => format!(
-                "{}; {whole} records can be restored by a repair",
-                place.what
+
+        let intact_records = salvaged.records.len() as u64;
+        let description = match intact_records {
+            0 => location.what.clone(),
+            intact_records => format!(
+                "{}; {intact_records} records can be restored by a repair",
+                location.what
             ),
         };
         self.damage.push(Corruption {
-            what,
+            what: description,
             sequences: Some((from, to - 1)),
-            records: Some(self.missing - whole.min(self.missing)),
-            ..place
+            records: Some(self.missing - intact_records.min(self.missing)),
+            ..location
         });
     }
 
     /// Reads the pending records of a stream.
-    fn read_stream(&mut self, opened: &ReadOnlyWal, id: u32) {
-        let Some(head) = opened.index.streams.get(&id).map(|stream| stream.head) else {
+    fn read_stream(&mut self, wal: &ReadOnlyWal, id: u32) {
+        let Some(head) = wal.index.streams.get(&id).map(|stream| stream.head) else {
             return;
         };
-        let (from, mut seen) = opened.settled(id);
+        let (from, mut read_total) = wal.slowest_cursor(id);
         let mut last = from.saturating_sub(1);
-        let mut reading = ReadRange {
+        let mut range = ReadRange {
             streams: vec![id],
             from,
             to: head.sequence + 1,
             bytes: READ_CHUNK_BYTES,
         };
-        while reading.from < reading.to && seen != head.total {
-            let chunk = match fetch::merge(&opened.store, &reading, &mut self.damage) {
+
+        while range.from < range.to && read_total != head.total {
+            let chunk = match fetch::merge(&wal.store, &range, &mut self.damage) {
                 Ok(chunk) => chunk,
                 Err(error) => {
-                    self.damage.push(Corruption::of_store(&error.message));
+                    self.damage
+                        .push(Corruption::from_store_error(&error.message));
                     break;
                 }
             };
             for stored in &chunk.records {
-                self.gap(
+                self.record_gap(
                     id,
-                    (last + 1, stored.place.sequence - 1),
-                    stored.before() - seen,
+                    (last + 1, stored.key.sequence - 1),
+                    stored.before() - read_total,
                 );
-                (seen, last) = (stored.total, stored.place.sequence);
+                read_total = stored.total;
+                last = stored.key.sequence;
                 self.whole += stored.counts;
             }
-            reading.from = chunk.end;
+            range.from = chunk.end;
         }
-        self.gap(id, (last + 1, head.sequence), head.total - seen);
+
+        self.record_gap(id, (last + 1, head.sequence), head.total - read_total);
     }
 
     /// Reports a gap between two records.
-    fn gap(&mut self, stream: u32, sequences: (u64, u64), lost: Counts) {
+    fn record_gap(&mut self, stream: u32, sequences: (u64, u64), lost: Counts) {
         if lost.records == 0 {
             return;
         }

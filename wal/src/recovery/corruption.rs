@@ -22,30 +22,32 @@ pub struct Corruption {
 
 impl Corruption {
     /// Corruption without a known offset or extent.
-    pub(crate) fn new(file: Option<PathBuf>, what: impl Into<String>) -> Self {
+    pub(crate) fn new(file: Option<PathBuf>, description: impl Into<String>) -> Self {
         Self {
             file,
-            what: what.into(),
+            what: description.into(),
             ..Self::default()
         }
     }
 
     /// Corruption that RocksDB reported. The file and the offset are parsed from its message.
-    pub(crate) fn of_store(words: &str) -> Self {
-        let name = |word: &&str| word.contains('/') && word.contains('.');
-        let file = words.split_whitespace().find(name).and_then(|word| {
+    pub(crate) fn from_store_error(message: &str) -> Self {
+        let is_path = |word: &&str| word.contains('/') && word.contains('.');
+        let file = message.split_whitespace().find(is_path).and_then(|word| {
             let word = word.trim_matches([':', ',', ';', '"', '\'']);
             let file = std::path::Path::new(word).file_name()?;
             Some(PathBuf::from("store").join(file))
         });
-        let mut words_after = words
+
+        let mut from_offset = message
             .split_whitespace()
             .skip_while(|word| *word != "offset");
-        let offset = words_after.nth(1).and_then(|word| word.parse().ok());
+        let offset = from_offset.nth(1).and_then(|word| word.parse().ok());
+
         Self {
             file,
             offset,
-            what: words.to_owned(),
+            what: message.to_owned(),
             ..Self::default()
         }
     }
@@ -60,6 +62,7 @@ impl fmt::Display for Corruption {
             }
             f.write_str(": ")?;
         }
+
         f.write_str(&self.what)?;
         match self.sequences {
             Some((first, last)) if first == last => write!(f, "; sequence {first} is lost")?,
@@ -82,7 +85,7 @@ mod tests {
 
     #[test]
     fn corruption_is_displayed_with_location_and_loss() {
-        let damage = Corruption {
+        let corruptions = Corruption {
             file: Some("store/000012.log".into()),
             offset: Some(4711),
             what: "a checksum does not match".to_owned(),
@@ -91,7 +94,7 @@ mod tests {
             items: Some(96),
         };
         assert_eq!(
-            damage.to_string(),
+            corruptions.to_string(),
             "store/000012.log at byte 4711: a checksum does not match; sequences 17 to 40 are \
              lost; records lost: 24; items lost: 96"
         );
@@ -104,12 +107,12 @@ mod tests {
 
     #[test]
     fn file_and_offset_are_parsed_from_rocksdb_errors() {
-        let words = "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4  in \
+        let message = "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4  in \
                      /var/lib/corten/store/000017.sst offset 40000 size 32768";
-        let damage = Corruption::of_store(words);
-        assert_eq!(damage.file, Some("store/000017.sst".into()));
-        assert_eq!(damage.offset, Some(40000));
-        let damage = Corruption::of_store("IO error: No such file or directory");
-        assert_eq!((damage.file, damage.offset), (None, None));
+        let corruptions = Corruption::from_store_error(message);
+        assert_eq!(corruptions.file, Some("store/000017.sst".into()));
+        assert_eq!(corruptions.offset, Some(40000));
+        let corruptions = Corruption::from_store_error("IO error: No such file or directory");
+        assert_eq!((corruptions.file, corruptions.offset), (None, None));
     }
 }

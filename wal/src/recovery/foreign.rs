@@ -26,9 +26,9 @@ pub(super) fn ensure_id(store: &Path) {
 
 /// The files with this extension that another WAL wrote, each with that WAL's ID.
 pub(crate) fn find_files(store: &Path, extension: &str) -> Vec<(PathBuf, WalId)> {
-    let own = own_id(store);
+    let wal_id = own_id(store);
     let mut files = identify_files(store, extension);
-    files.retain(|(_, id)| Some(*id) != own);
+    files.retain(|(_, id)| Some(*id) != wal_id);
     files
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn find_files(store: &Path, extension: &str) -> Vec<(PathBuf, WalId)>
 pub(super) fn move_files(
     store: &Path,
     extension: &str,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) -> io::Result<()> {
     for (file, id) in find_files(store, extension) {
         let name = file.file_name().unwrap_or_default();
@@ -48,7 +48,7 @@ pub(super) fn move_files(
             "the file belongs to another WAL, and was moved to {}",
             directory.display()
         );
-        damage.push(Corruption::new(
+        corruptions.push(Corruption::new(
             Some(Path::new("store").join(name)),
             message,
         ));
@@ -83,6 +83,6 @@ fn identify_files(store: &Path, extension: &str) -> Vec<(PathBuf, WalId)> {
     entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|found| found == extension))
-        .filter_map(|path| WalId::of_file(&path).map(|id| (path, id)))
+        .filter_map(|path| WalId::read_from_file(&path).map(|id| (path, id)))
         .collect()
 }

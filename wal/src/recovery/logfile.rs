@@ -30,15 +30,15 @@ const BATCH_BYTES_MAX: usize = 2 * crate::options::COMMIT_BYTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogFileError {
     pub(crate) offset: u64,
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     /// Whether intact batches follow it.
-    pub(crate) inside: bool,
+    pub(crate) precedes_valid_data: bool,
 }
 
 /// The result of reading a log file.
 #[derive(Debug, Default)]
 pub(crate) struct LogFileContents {
-    pub(crate) flaws: Vec<LogFileError>,
+    pub(crate) errors: Vec<LogFileError>,
     /// The number of intact batches.
     pub(crate) batches: u64,
 }
@@ -48,7 +48,7 @@ pub(crate) struct LogFileContents {
 struct BatchAssembler {
     /// The offset and bytes of the incomplete batch.
     partial: Option<(u64, Vec<u8>)>,
-    found: LogFileContents,
+    contents: LogFileContents,
 }
 
 /// The position of a fragment in its batch.
@@ -85,79 +85,85 @@ pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result
     let mut file = File::open(path)?;
     let mut block = Vec::with_capacity(BLOCK);
     let mut assembler = BatchAssembler::default();
-    let mut begin = 0;
+    let mut block_start = 0;
+
     loop {
         block.clear();
         let length = file.by_ref().take(BLOCK as u64).read_to_end(&mut block)?;
-        let mut at = 0;
-        while at < block.len() {
-            let place = begin + at as u64;
-            match fragment(&block[at..], number) {
+        let mut offset = 0;
+        while offset < block.len() {
+            let file_offset = block_start + offset as u64;
+            match parse_fragment(&block[offset..], number) {
                 ParsedFragment::Good { part, body, length } => {
-                    assembler.add_fragment(place, part, body, &mut visit);
-                    at += length;
+                    assembler.add_fragment(file_offset, part, body, &mut visit);
+                    offset += length;
                 }
                 ParsedFragment::Empty => break,
                 ParsedFragment::Old => return Ok(assembler.finish()),
-                ParsedFragment::Bad(what) => {
-                    assembler.flaw(place, what);
+                ParsedFragment::Bad(description) => {
+                    assembler.record_error(file_offset, description);
                     break;
                 }
             }
         }
+
         if length < BLOCK {
             return Ok(assembler.finish());
         }
-        begin += BLOCK as u64;
+        block_start += BLOCK as u64;
     }
 }
 
 /// Whether a fragment type belongs to recycled files.
-fn is_of_a_file_used_again(kind: u8) -> bool {
+fn is_recycled_type(kind: u8) -> bool {
     matches!(kind, 5..=8 | 11 | 131)
 }
 
 /// Finds the fragments on which RocksDB 11.8 loops forever: those with a recycled type in a file
 /// whose first intact fragment has none. A single flipped bit can cause this.
-pub(crate) fn mines(path: &Path) -> io::Result<Vec<u64>> {
+pub(crate) fn find_false_recycled_headers(path: &Path) -> io::Result<Vec<u64>> {
     let mut file = File::open(path)?;
     let mut block = Vec::with_capacity(BLOCK);
-    let (mut mines, mut used_again, mut begin) = (Vec::new(), None, 0);
+    let mut offsets = Vec::new();
+    let mut file_is_recycled = None;
+    let mut block_start = 0;
+
     loop {
         block.clear();
         let length = file.by_ref().take(BLOCK as u64).read_to_end(&mut block)?;
-        let mut at = 0;
-        while at + HEADER <= block.len() {
-            let again = is_of_a_file_used_again(block[at + 6]);
-            if again && used_again == Some(false) {
-                mines.push(begin + at as u64);
+        let mut offset = 0;
+        while offset + HEADER <= block.len() {
+            let is_recycled = is_recycled_type(block[offset + 6]);
+            if is_recycled && file_is_recycled == Some(false) {
+                offsets.push(block_start + offset as u64);
                 break;
             }
-            match fragment(&block[at..], None) {
+            match parse_fragment(&block[offset..], None) {
                 ParsedFragment::Good { length, .. } => {
-                    used_again.get_or_insert(again);
-                    at += length;
+                    file_is_recycled.get_or_insert(is_recycled);
+                    offset += length;
                 }
                 _ => break,
             }
         }
+
         if length < BLOCK {
-            return Ok(mines);
+            return Ok(offsets);
         }
-        begin += BLOCK as u64;
+        block_start += BLOCK as u64;
     }
 }
 
 /// Gives these fragments an invalid type, so that RocksDB reports them as corrupt.
-pub(crate) fn defuse(path: &Path, mines: &[u64]) -> io::Result<()> {
+pub(crate) fn invalidate_false_headers(path: &Path, offsets: &[u64]) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
-    for mine in mines {
-        file.write_all_at(&[NO_TYPE], mine + 6)?;
+    for offset in offsets {
+        file.write_all_at(&[NO_TYPE], offset + 6)?;
     }
     file.sync_data()
 }
 
-fn fragment(bytes: &[u8], number: Option<u32>) -> ParsedFragment<'_> {
+fn parse_fragment(bytes: &[u8], number: Option<u32>) -> ParsedFragment<'_> {
     if bytes.len() < HEADER {
         // A block remainder that is too short for a header is zero-filled.
         return if bytes.iter().all(|byte| *byte == 0) {
@@ -166,15 +172,17 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> ParsedFragment<'_> {
             ParsedFragment::Bad("a fragment is truncated")
         };
     }
+
     let kind = bytes[6];
-    let body = usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
-    if kind == 0 && body == 0 {
+    let body_length = usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+    if kind == 0 && body_length == 0 {
         return if bytes.iter().all(|byte| *byte == 0) {
             ParsedFragment::Empty
         } else {
             ParsedFragment::Bad("a fragment was overwritten")
         };
     }
+
     let (part, with_number) = match kind {
         1 => (FragmentType::Whole, false),
         2 => (FragmentType::First, false),
@@ -188,95 +196,103 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> ParsedFragment<'_> {
         9 | 10 | 128.. => (FragmentType::Other, false),
         _ => return ParsedFragment::Bad("a fragment has an unknown type"),
     };
-    let header = if with_number {
+
+    let header_length = if with_number {
         HEADER_WITH_NUMBER
     } else {
         HEADER
     };
-    if header + body > bytes.len() {
+    if header_length + body_length > bytes.len() {
         return ParsedFragment::Bad("a fragment is truncated");
     }
-    let sum = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-    if sum != masked(crc32c::crc32c(&bytes[6..header + body])) {
+
+    let checksum = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
+    if checksum != mask_checksum(crc32c::crc32c(&bytes[6..header_length + body_length])) {
         return ParsedFragment::Bad("a checksum does not match");
     }
     if with_number {
-        let found = u32::from_le_bytes([bytes[7], bytes[8], bytes[9], bytes[10]]);
-        if number.is_some_and(|number| number != found) {
+        let file_number = u32::from_le_bytes([bytes[7], bytes[8], bytes[9], bytes[10]]);
+        if number.is_some_and(|number| number != file_number) {
             return ParsedFragment::Old;
         }
     }
+
     ParsedFragment::Good {
         part,
-        body: &bytes[header..header + body],
-        length: header + body,
+        body: &bytes[header_length..header_length + body_length],
+        length: header_length + body_length,
     }
 }
 
 /// RocksDB masks stored checksums, so that data containing checksums still checksums well.
-fn masked(sum: u32) -> u32 {
-    sum.rotate_right(15).wrapping_add(0xa282_ead8)
+fn mask_checksum(checksum: u32) -> u32 {
+    checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
 impl BatchAssembler {
     fn add_fragment(
         &mut self,
-        at: u64,
+        offset: u64,
         part: FragmentType,
         body: &[u8],
         visit: &mut impl FnMut(u64, &[u8]),
     ) {
         let begins = matches!(part, FragmentType::Whole | FragmentType::First);
-        if begins && let Some((begun, _)) = self.partial.take() {
-            self.flaw(begun, "a batch has no end");
+        if begins && let Some((batch_start, _)) = self.partial.take() {
+            self.record_error(batch_start, "a batch has no end");
         }
+
         match part {
             FragmentType::Other => {}
-            FragmentType::Whole => self.complete(at, body, visit),
-            FragmentType::First => self.partial = Some((at, body.to_vec())),
+            FragmentType::Whole => self.complete(offset, body, visit),
+            FragmentType::First => self.partial = Some((offset, body.to_vec())),
             FragmentType::Middle | FragmentType::Last => {
-                let Some((begun, mut batch)) = self.partial.take() else {
+                let Some((batch_start, mut batch)) = self.partial.take() else {
                     // The batch started in an unreadable part.
                     return;
                 };
                 batch.extend_from_slice(body);
                 if batch.len() > BATCH_BYTES_MAX {
-                    self.flaw(begun, "a batch exceeds the maximum size");
+                    self.record_error(batch_start, "a batch exceeds the maximum size");
                 } else if part == FragmentType::Last {
-                    self.complete(begun, &batch, visit);
+                    self.complete(batch_start, &batch, visit);
                 } else {
-                    self.partial = Some((begun, batch));
+                    self.partial = Some((batch_start, batch));
                 }
             }
         }
     }
 
-    fn complete(&mut self, at: u64, batch: &[u8], visit: &mut impl FnMut(u64, &[u8])) {
-        self.found.batches += 1;
-        for flaw in &mut self.found.flaws {
-            flaw.inside = true;
+    fn complete(&mut self, offset: u64, batch: &[u8], visit: &mut impl FnMut(u64, &[u8])) {
+        self.contents.batches += 1;
+        for error in &mut self.contents.errors {
+            error.precedes_valid_data = true;
         }
-        visit(at, batch);
+        visit(offset, batch);
     }
 
-    fn flaw(&mut self, offset: u64, what: &'static str) {
+    fn record_error(&mut self, offset: u64, description: &'static str) {
         self.partial = None;
         // Report a contiguous corruption once, however many blocks it spans.
-        let goes_on = self.found.flaws.last().is_some_and(|last| !last.inside);
-        if !goes_on {
-            self.found.flaws.push(LogFileError {
+        let continues_last_error = self
+            .contents
+            .errors
+            .last()
+            .is_some_and(|last| !last.precedes_valid_data);
+        if !continues_last_error {
+            self.contents.errors.push(LogFileError {
                 offset,
-                what,
-                inside: false,
+                description,
+                precedes_valid_data: false,
             });
         }
     }
 
     fn finish(mut self) -> LogFileContents {
-        if let Some((begun, _)) = self.partial.take() {
-            self.flaw(begun, "a batch has no end");
+        if let Some((batch_start, _)) = self.partial.take() {
+            self.record_error(batch_start, "a batch has no end");
         }
-        self.found
+        self.contents
     }
 }
 
@@ -290,39 +306,40 @@ pub(crate) struct PutOperation<'a> {
 }
 
 /// The put operations of a batch in order, or `None` if it is malformed.
-pub(crate) fn puts(batch: &[u8]) -> Option<Vec<PutOperation<'_>>> {
+pub(crate) fn parse_puts(batch: &[u8]) -> Option<Vec<PutOperation<'_>>> {
     // Skip RocksDB's sequence number (8) and the operation count (4).
     let mut rest = batch.get(12..)?;
-    let mut puts = Vec::new();
+    let mut operations = Vec::new();
     while let Some((kind, after)) = rest.split_first() {
         rest = after;
         let family = match kind {
-            0x4..=0x6 | 0x8 | 0xe => varint(&mut rest)?,
+            0x4..=0x6 | 0x8 | 0xe => read_varint(&mut rest)?,
             _ => 0,
         };
         match kind {
             0x1 | 0x5 => {
-                let (key, value) = (slice(&mut rest)?, slice(&mut rest)?);
-                puts.push(PutOperation { family, key, value });
+                let key = read_slice(&mut rest)?;
+                let value = read_slice(&mut rest)?;
+                operations.push(PutOperation { family, key, value });
             }
             0x2 | 0x6 | 0xe | 0xf => {
-                slice(&mut rest)?;
-                slice(&mut rest)?;
+                read_slice(&mut rest)?;
+                read_slice(&mut rest)?;
             }
-            0x0 | 0x3 | 0x4 | 0x7 | 0x8 => drop(slice(&mut rest)?),
+            0x0 | 0x3 | 0x4 | 0x7 | 0x8 => drop(read_slice(&mut rest)?),
             0xd => {}
             _ => return None,
         }
     }
-    Some(puts)
+    Some(operations)
 }
 
 /// The log-only data at the start of a batch, if it has any.
 pub(crate) fn leading_log_data(batch: &[u8]) -> Option<&[u8]> {
-    slice(&mut batch.get(12..)?.strip_prefix(&[0x3])?)
+    read_slice(&mut batch.get(12..)?.strip_prefix(&[0x3])?)
 }
 
-fn varint(rest: &mut &[u8]) -> Option<u32> {
+fn read_varint(rest: &mut &[u8]) -> Option<u32> {
     let mut number: u32 = 0;
     for shift in [0, 7, 14, 21, 28] {
         let (byte, after) = rest.split_first()?;
@@ -335,11 +352,11 @@ fn varint(rest: &mut &[u8]) -> Option<u32> {
     None
 }
 
-fn slice<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = varint(rest)? as usize;
-    let (slice, after) = rest.split_at_checked(length)?;
+fn read_slice<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = read_varint(rest)? as usize;
+    let (bytes, after) = rest.split_at_checked(length)?;
     *rest = after;
-    Some(slice)
+    Some(bytes)
 }
 
 #[cfg(test)]
@@ -351,20 +368,25 @@ mod tests {
         let mut covered = vec![kind];
         covered.extend(number.into_iter().flat_map(u32::to_le_bytes));
         covered.extend_from_slice(body);
-        let mut fragment = masked(crc32c::crc32c(&covered)).to_le_bytes().to_vec();
-        fragment.extend_from_slice(&(body.len() as u16).to_le_bytes());
-        fragment.extend_from_slice(&covered);
-        fragment
+        let mut parse_fragment = mask_checksum(crc32c::crc32c(&covered))
+            .to_le_bytes()
+            .to_vec();
+        parse_fragment.extend_from_slice(&(body.len() as u16).to_le_bytes());
+        parse_fragment.extend_from_slice(&covered);
+        parse_fragment
     }
 
-    fn found(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<LogFileError>) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("000007.log");
+    fn file_number(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<LogFileError>) {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("000007.log");
         std::fs::write(&path, bytes).unwrap();
         let mut batches = Vec::new();
-        let found = read(&path, |at, batch| batches.push((at, batch.to_vec()))).unwrap();
-        assert_eq!(found.batches, batches.len() as u64);
-        (batches, found.flaws)
+        let file_number = read(&path, |offset, batch| {
+            batches.push((offset, batch.to_vec()))
+        })
+        .unwrap();
+        assert_eq!(file_number.batches, batches.len() as u64);
+        (batches, file_number.errors)
     }
 
     #[test]
@@ -375,7 +397,7 @@ mod tests {
         bytes.extend(written(2, None, &long));
         bytes.extend(written(3, None, b"middle"));
         bytes.extend(written(4, None, b"last"));
-        let (batches, flaws) = found(&bytes);
+        let (batches, flaws) = file_number(&bytes);
         assert_eq!(flaws, []);
         assert_eq!(batches[0], (0, b"whole".to_vec()));
         assert_eq!(
@@ -383,7 +405,11 @@ mod tests {
             (first, [&long[..], b"middle", b"last"].concat())
         );
         bytes.resize(3 * BLOCK, 0);
-        assert_eq!(found(&bytes), (batches, vec![]), "zeros are reserved space");
+        assert_eq!(
+            file_number(&bytes),
+            (batches, vec![]),
+            "zeros are reserved space"
+        );
     }
 
     #[test]
@@ -393,18 +419,21 @@ mod tests {
             bytes.extend(written(1, None, &vec![number; BLOCK - HEADER]));
         }
         bytes[BLOCK + 100] ^= 1;
-        let (batches, flaws) = found(&bytes);
-        let places: Vec<u64> = batches.iter().map(|(at, _)| at / BLOCK as u64).collect();
+        let (batches, flaws) = file_number(&bytes);
+        let places: Vec<u64> = batches
+            .iter()
+            .map(|(offset, _)| offset / BLOCK as u64)
+            .collect();
         assert_eq!(places, [0, 2, 3]);
-        let flaw = LogFileError {
+        let error = LogFileError {
             offset: BLOCK as u64,
-            what: "a checksum does not match",
-            inside: true,
+            description: "a checksum does not match",
+            precedes_valid_data: true,
         };
-        assert_eq!(flaws, [flaw]);
-        let (_, flaws) = found(&bytes[..bytes.len() - 1]);
+        assert_eq!(flaws, [error]);
+        let (_, flaws) = file_number(&bytes[..bytes.len() - 1]);
         assert_eq!(flaws.len(), 2);
-        assert!(!flaws[1].inside, "the torn end");
+        assert!(!flaws[1].precedes_valid_data, "the torn end");
     }
 
     #[test]
@@ -412,32 +441,40 @@ mod tests {
         let mut bytes = written(5, Some(7), b"new");
         bytes.extend(written(5, Some(3), b"old"));
         bytes.extend(written(5, Some(7), b"not reached"));
-        let (batches, flaws) = found(&bytes);
+        let (batches, flaws) = file_number(&bytes);
         assert_eq!(batches, [(0, b"new".to_vec())]);
         assert_eq!(flaws, []);
     }
 
     #[test]
     fn fragments_that_hang_rocksdb_are_found_and_invalidated() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("000007.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("000007.log");
         let mut bytes = written(1, None, b"first");
         let second = bytes.len() as u64;
         bytes.extend(written(1, None, b"second"));
         std::fs::write(&path, &bytes).unwrap();
-        assert_eq!(mines(&path).unwrap(), [], "the file is intact");
+        assert_eq!(
+            find_false_recycled_headers(&path).unwrap(),
+            [],
+            "the file is intact"
+        );
         for kind in [5, 6, 7, 8, 11, 131] {
             bytes[second as usize + 6] = kind;
             std::fs::write(&path, &bytes).unwrap();
-            assert_eq!(mines(&path).unwrap(), [second], "type {kind}");
-            defuse(&path, &[second]).unwrap();
-            assert_eq!(mines(&path).unwrap(), []);
-            assert_eq!(read(&path, |_, _| {}).unwrap().flaws.len(), 1);
+            assert_eq!(
+                find_false_recycled_headers(&path).unwrap(),
+                [second],
+                "type {kind}"
+            );
+            invalidate_false_headers(&path, &[second]).unwrap();
+            assert_eq!(find_false_recycled_headers(&path).unwrap(), []);
+            assert_eq!(read(&path, |_, _| {}).unwrap().errors.len(), 1);
         }
-        let again = [written(5, Some(7), b"a"), written(5, Some(7), b"b")].concat();
-        std::fs::write(&path, again).unwrap();
+        let is_recycled = [written(5, Some(7), b"a"), written(5, Some(7), b"b")].concat();
+        std::fs::write(&path, is_recycled).unwrap();
         assert_eq!(
-            mines(&path).unwrap(),
+            find_false_recycled_headers(&path).unwrap(),
             [],
             "all fragments have a recycled type"
         );
@@ -452,8 +489,8 @@ mod tests {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 bytes.push((seed >> 56) as u8 % 12);
             }
-            found(&bytes);
-            puts(&bytes);
+            file_number(&bytes);
+            parse_puts(&bytes);
         }
     }
 
@@ -475,8 +512,8 @@ mod tests {
                 value: b"",
             },
         ];
-        assert_eq!(puts(&batch).unwrap(), expected);
-        assert_eq!(puts(&batch[..batch.len() - 1]), None);
-        assert_eq!(puts(&[0; 5]), None);
+        assert_eq!(parse_puts(&batch).unwrap(), expected);
+        assert_eq!(parse_puts(&batch[..batch.len() - 1]), None);
+        assert_eq!(parse_puts(&[0; 5]), None);
     }
 }

@@ -24,42 +24,49 @@ pub(crate) const RECOVERED: &str = "recovered";
 pub(crate) fn load(
     store: &RocksStore,
     path: &Path,
-    marked: Option<u64>,
-    damage: &mut Vec<Corruption>,
+    watermark: Option<u64>,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<WalIndex, StoreError> {
-    let found = match store.notes() {
-        Err(error) if error.damage => {
-            damage.push(Corruption::of_store(&error.message));
+    let stored = match store.read_metadata() {
+        Err(error) if error.is_corruption => {
+            corruptions.push(Corruption::from_store_error(&error.message));
             Vec::new()
         }
-        found => found?,
+        stored => stored?,
     };
-    let mut notes: Vec<MetadataEntry> = Vec::new();
-    for note in found {
-        match load::parse(vec![note.clone()]) {
-            Ok(_) => notes.push(note),
-            Err(error) => damage.push(Corruption::new(None, error.message)),
+
+    let mut metadata: Vec<MetadataEntry> = Vec::new();
+    for entry in stored {
+        match load::parse(vec![entry.clone()]) {
+            Ok(_) => metadata.push(entry),
+            Err(error) => corruptions.push(Corruption::new(None, error.message)),
         }
     }
-    let lent = lend(&mut notes, metadata_backup::read(path).unwrap_or_default());
-    if lent > 0 {
-        let what = format!(
-            "restored {lent} missing queue and stream metadata entries from the backup; records \
+
+    let restored = restore_from_backup(
+        &mut metadata,
+        metadata_backup::read(path).unwrap_or_default(),
+    );
+    if restored > 0 {
+        let description = format!(
+            "restored {restored} missing queue and stream metadata entries from the backup; records \
              acknowledged since the backup are redelivered"
         );
-        damage.push(Corruption::new(None, what));
+        corruptions.push(Corruption::new(None, description));
     }
-    let mut loaded = load::parse(notes)?;
-    let unfinished = load::compare(store, marked.unwrap_or(u64::MAX), &mut loaded)?;
+
+    let mut loaded = load::parse(metadata)?;
+    let unfinished = load::reconcile_bulk_files(store, watermark.unwrap_or(u64::MAX), &mut loaded)?;
     for (from, last) in unfinished {
-        store.disown(from, last)?;
+        store.delete_unacknowledged(from, last)?;
     }
     loaded.discarded.clear();
-    grow(store, &mut loaded, damage)?;
+    extend_streams(store, &mut loaded, corruptions)?;
+
     let mut index = WalIndex::load(loaded);
-    index.balance();
+    index.recompute_accepted();
     let changes = AtomicWriteBatch {
-        notes: index.all_notes().collect(),
+        metadata: index.encode_metadata().collect(),
         ..AtomicWriteBatch::default()
     };
     store.write(&changes, true)?;
@@ -67,71 +74,74 @@ pub(crate) fn load(
 }
 
 /// Adds the entries that exist only in the backup, and returns their number.
-fn lend(notes: &mut Vec<MetadataEntry>, copy: Vec<MetadataEntry>) -> usize {
-    let known: BTreeSet<Vec<u8>> = notes.iter().map(|(key, _)| key.bytes()).collect();
-    let before = notes.len();
-    let gone = copy.into_iter().filter(|(key, note)| {
-        !known.contains(&key.bytes()) && load::parse(vec![(*key, note.clone())]).is_ok()
+fn restore_from_backup(metadata: &mut Vec<MetadataEntry>, backup: Vec<MetadataEntry>) -> usize {
+    let known: BTreeSet<Vec<u8>> = metadata.iter().map(|(key, _)| key.bytes()).collect();
+    let before = metadata.len();
+    let missing = backup.into_iter().filter(|(key, value)| {
+        !known.contains(&key.bytes()) && load::parse(vec![(*key, value.clone())]).is_ok()
     });
-    notes.extend(gone);
-    notes.len() - before
+    metadata.extend(missing);
+    metadata.len() - before
 }
 
 /// Advances stale stream heads to their last records, and assigns streams without metadata to a
 /// queue.
-fn grow(
+fn extend_streams(
     store: &RocksStore,
     loaded: &mut LoadedMetadata,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) -> Result<(), StoreError> {
-    for id in store.streams(damage)? {
-        let last = edge(store.last(id, u64::MAX))?;
+    for id in store.streams(corruptions)? {
+        let last = decode_if_intact(store.last(id, u64::MAX))?;
         let Some(last) = last else { continue };
-        let clock = IdAllocator {
-            sequence: last.place.sequence + 1,
+        let next_ids = IdAllocator {
+            sequence: last.key.sequence + 1,
             queue: 1,
             stream: id + 1,
         };
-        loaded.clock = loaded.clock.max(clock);
+        loaded.next_ids = loaded.next_ids.max(next_ids);
+
         let members = loaded.streams.get(&id).into_iter();
         let mut members = members.flat_map(|stream| &stream.members);
-        let known = members.any(|member| loaded.queues.contains_key(member));
-        if known {
+        let has_known_queue = members.any(|member| loaded.queues.contains_key(member));
+        if has_known_queue {
             loaded.extend(&last);
-        } else if let Some(first) = edge(store.first(id, 0))? {
-            adopt(loaded, &first, &last, damage);
+        } else if let Some(first) = decode_if_intact(store.first(id, 0))? {
+            adopt_unknown_stream(loaded, &first, &last, corruptions);
         }
     }
+
     let queues = loaded.queues.keys().last().map_or(1, |last| last + 1);
-    let read = loaded
+    let cursors = loaded
         .queues
         .values()
         .flat_map(|(_, progress)| &progress.below);
-    let streams = read.map(|(id, _)| id).chain(loaded.streams.keys());
+    let streams = cursors.map(|(id, _)| id).chain(loaded.streams.keys());
     let streams = streams.max().map_or(1, |last| last + 1);
+
     loaded.pass_cursors();
-    loaded.clock.queue = loaded.clock.queue.max(queues);
-    loaded.clock.stream = loaded.clock.stream.max(streams);
+    loaded.next_ids.queue = loaded.next_ids.queue.max(queues);
+    loaded.next_ids.stream = loaded.next_ids.stream.max(streams);
     loaded.streams.retain(|_, stream| stream.defined);
     Ok(())
 }
 
 /// The record at one end of a stream, if it is readable.
-fn edge(
-    found: Result<Option<(crate::format::record::RecordKey, bytes::Bytes)>, StoreError>,
+fn decode_if_intact(
+    stored: Result<Option<(crate::format::record::RecordKey, bytes::Bytes)>, StoreError>,
 ) -> Result<Option<StoredRecord>, StoreError> {
-    match found {
-        Err(error) if error.damage => Ok(None),
-        found => Ok(found?.and_then(|(place, value)| StoredRecord::open(place, value).ok())),
+    match stored {
+        Err(error) if error.is_corruption => Ok(None),
+        stored => Ok(stored?.and_then(|(key, value)| StoredRecord::open(key, value).ok())),
     }
 }
 
 /// Assigns an unknown stream to the recovery queue.
-fn adopt(
+fn adopt_unknown_stream(
     loaded: &mut LoadedMetadata,
     first: &StoredRecord,
     last: &StoredRecord,
-    damage: &mut Vec<Corruption>,
+    corruptions: &mut Vec<Corruption>,
 ) {
     let existing = loaded
         .queues
@@ -140,34 +150,37 @@ fn adopt(
         .map(|(id, _)| *id);
     let id = existing.unwrap_or_else(|| {
         let next = loaded.queues.keys().last().map_or(1, |last| last + 1);
-        loaded.clock.queue.max(next)
+        loaded.next_ids.queue.max(next)
     });
-    loaded.clock.queue = loaded.clock.queue.max(id + 1);
+    loaded.next_ids.queue = loaded.next_ids.queue.max(id + 1);
+
     let (_, progress) = loaded.queues.entry(id).or_insert_with(|| {
         let progress = QueueProgress {
-            cursor: first.place.sequence,
+            cursor: first.key.sequence,
             ..QueueProgress::default()
         };
         (RECOVERED.to_owned(), progress)
     });
-    progress.cursor = progress.cursor.min(first.place.sequence);
-    progress.below.push((first.place.stream, first.before()));
+    progress.cursor = progress.cursor.min(first.key.sequence);
+    progress.below.push((first.key.stream, first.before()));
+
     let stream = StreamState {
         members: vec![id],
         head: StreamHead {
-            sequence: last.place.sequence,
+            sequence: last.key.sequence,
             total: last.total,
         },
         defined: true,
         ..StreamState::default()
     };
-    loaded.streams.insert(first.place.stream, stream);
+    loaded.streams.insert(first.key.stream, stream);
+
     let records = (last.total - first.before()).records;
-    let what = format!(
+    let description = format!(
         "{records} records belong to unknown queues; they are kept in the \
          queue {RECOVERED:?}"
     );
-    damage.push(Corruption::new(None, what));
+    corruptions.push(Corruption::new(None, description));
 }
 
 #[cfg(test)]
@@ -178,13 +191,13 @@ mod tests {
     #[test]
     fn only_missing_entries_are_restored_from_the_backup() {
         let name = |id: u32, name: &str| (MetadataKey::Queue(id), name.as_bytes().to_vec());
-        let mut notes = vec![name(1, "a"), name(2, "new")];
-        let copy = vec![
+        let mut metadata = vec![name(1, "a"), name(2, "new")];
+        let backup = vec![
             name(1, "old"),
             name(3, "c"),
             (MetadataKey::Head(1), b"nonsense".to_vec()),
         ];
-        assert_eq!(lend(&mut notes, copy), 1);
-        assert_eq!(notes, [name(1, "a"), name(2, "new"), name(3, "c")]);
+        assert_eq!(restore_from_backup(&mut metadata, backup), 1);
+        assert_eq!(metadata, [name(1, "a"), name(2, "new"), name(3, "c")]);
     }
 }

@@ -24,20 +24,20 @@ pub(crate) struct ReplayResult {
     /// The next frame number.
     pub(crate) next: u64,
     /// The segments with valid frames, in order.
-    pub(crate) kept: Vec<ValidSegment>,
+    pub(crate) segments: Vec<ValidSegment>,
     /// Whether all of them have been moved to RocksDB.
     pub(crate) is_stored: bool,
     /// A frame number that has never been used.
-    unused: u64,
+    unused_frame_number: u64,
     /// The number of sequences lost to corruption between intact frames.
     pub(crate) lost: u64,
-    pub(crate) damage: Vec<Corruption>,
+    pub(crate) corruptions: Vec<Corruption>,
     /// The location of a torn last frame.
     pub(crate) torn: Option<Corruption>,
     /// Whether whole frames, and so their metadata, are missing.
     pub(crate) has_gaps: bool,
     /// The first and last sequence missing between the store and the start of the segments.
-    pub(crate) before: Option<(u64, u64)>,
+    pub(crate) missing_prefix: Option<(u64, u64)>,
 }
 
 /// A segment with valid frames.
@@ -60,18 +60,22 @@ impl ReplayResult {
         options: &Options,
     ) -> Result<(), StoreError> {
         store.buffer().seal();
-        for _ in std::mem::take(&mut self.kept) {
+        for _ in std::mem::take(&mut self.segments) {
             store.checkpoint(options, None)?;
         }
         // It is empty if there was no segment.
-        store.buffer().forget_oldest();
-        (self.is_stored, self.next) = (true, self.unused);
+        store.buffer().remove_oldest();
+        self.is_stored = true;
+        self.next = self.unused_frame_number;
         Ok(())
     }
 
     /// Reports the end of the segments as the location of a truncation.
-    pub(crate) fn cut(&self) -> Corruption {
-        let last = self.kept.last().map(|last| (last.name.path(), last.end));
+    pub(crate) fn describe_truncation(&self) -> Corruption {
+        let last = self
+            .segments
+            .last()
+            .map(|last| (last.name.path(), last.end));
         let (file, offset) = last.unzip();
         self.torn.clone().unwrap_or_else(|| Corruption {
             offset,
@@ -83,54 +87,62 @@ impl ReplayResult {
 /// A frame and its location.
 struct ReplayProgress<'a> {
     segment: &'a SegmentReader,
-    at: u64,
+    offset: u64,
     frame: DecodedFrame,
 }
 
 /// Loads the frames after the last checkpoint into the store's buffer, without changing the disk.
 /// `acknowledged` is the high watermark.
 pub(crate) fn replay(
-    log: &Path,
+    wal_path: &Path,
     store: &RocksStore,
     acknowledged: u64,
 ) -> Result<ReplayResult, StoreError> {
-    let notes = match store.notes() {
-        Err(error) if error.damage => Vec::new(),
-        notes => notes?,
+    let metadata = match store.read_metadata() {
+        Err(error) if error.is_corruption => Vec::new(),
+        metadata => metadata?,
     };
-    let note = |wanted| Some(&notes.iter().find(|(key, _)| *key == wanted)?.1[..]);
-    let first = note(MetadataKey::Checkpoint).and_then(|note| note.try_into().ok());
-    let clock = note(MetadataKey::Clock)
+
+    let value = |wanted| Some(&metadata.iter().find(|(key, _)| *key == wanted)?.1[..]);
+    let first = value(MetadataKey::Checkpoint).and_then(|value| value.try_into().ok());
+    let next_ids = value(MetadataKey::Clock)
         .and_then(IdAllocator::decode)
         .unwrap_or_default();
+
     let mut replay = SegmentReplay {
         store,
-        filed: store.bulk_ranges()?.into_iter().collect(),
-        sequence: clock.sequence,
+        bulk_ranges: store.bulk_ranges()?.into_iter().collect(),
+        sequence: next_ids.sequence,
         gap: None,
         replayed: ReplayResult {
             next: first.map_or(1, u64::from_le_bytes).max(1),
             ..ReplayResult::default()
         },
     };
-    let failed = |error| StoreError::other(&format!("cannot read the segments: {error}"));
-    replay.run(log, acknowledged).map_err(failed)?;
+
+    let io_failure = |error| StoreError::other(&format!("cannot read the segments: {error}"));
+    replay.run(wal_path, acknowledged).map_err(io_failure)?;
     Ok(replay.replayed)
 }
 
 /// Like [`replay`], but also syncs the segments, because new writes will depend on data that a
 /// killed process may not have synced.
 pub(crate) fn recover(
-    log: &Path,
+    wal_path: &Path,
     store: &RocksStore,
     acknowledged: u64,
 ) -> Result<ReplayResult, StoreError> {
-    let replayed = replay(log, store, acknowledged)?;
-    for file in replayed.kept.iter().map(|kept| log.join(kept.name.path())) {
-        let failed = |error| StoreError::other(&format!("cannot sync {}: {error}", file.display()));
+    let replayed = replay(wal_path, store, acknowledged)?;
+    for file in replayed
+        .segments
+        .iter()
+        .map(|segment| wal_path.join(segment.name.path()))
+    {
+        let io_failure =
+            |error| StoreError::other(&format!("cannot sync {}: {error}", file.display()));
         File::open(&file)
             .and_then(|file| file.sync_data())
-            .map_err(failed)?;
+            .map_err(io_failure)?;
     }
     Ok(replayed)
 }
@@ -138,7 +150,7 @@ pub(crate) fn recover(
 struct SegmentReplay<'a> {
     store: &'a RocksStore,
     /// The first and last key of each bulk file.
-    filed: BTreeMap<RecordKey, RecordKey>,
+    bulk_ranges: BTreeMap<RecordKey, RecordKey>,
     /// The expected first sequence of the next group.
     sequence: u64,
     /// The index of a corruption whose extent the next group will reveal, and whether it precedes
@@ -148,28 +160,38 @@ struct SegmentReplay<'a> {
 }
 
 impl SegmentReplay<'_> {
-    fn run(&mut self, log: &Path, acknowledged: u64) -> io::Result<()> {
-        let names = segment::list(log)?.into_iter();
-        let segments = names.map(|name| SegmentReader::open(log, name));
+    fn run(&mut self, wal_path: &Path, acknowledged: u64) -> io::Result<()> {
+        let names = segment::list(wal_path)?.into_iter();
+        let segments = names.map(|name| SegmentReader::open(wal_path, name));
         let segments = segments.collect::<io::Result<Vec<_>>>()?;
-        let (first, mut frames) = (self.replayed.next, BTreeMap::new());
-        let mut begins = Vec::new();
+
+        let first = self.replayed.next;
+        let mut frames = BTreeMap::new();
+        let mut frame_starts = Vec::new();
         for segment in &segments {
-            for (at, frame) in segment.frames()? {
-                begins.push((segment.name(), at));
+            for (frame_offset, frame) in segment.frames()? {
+                frame_starts.push((segment.name(), frame_offset));
                 match frame {
                     Some(frame) if frame.header.number < first => {}
                     Some(frame) => {
                         self.replayed.torn = None;
-                        frames.insert(frame.header.number, ReplayProgress { segment, at, frame });
+                        frames.insert(
+                            frame.header.number,
+                            ReplayProgress {
+                                segment,
+                                offset: frame_offset,
+                                frame,
+                            },
+                        );
                     }
-                    None => self.replayed.torn = Some(located(segment, at, TORN)),
+                    None => self.replayed.torn = Some(corruption_at(segment, frame_offset, TORN)),
                 }
             }
         }
-        self.replayed.unused = frames.keys().last().map_or(first, |last| last + 1);
-        let synced = frames.values().map(|found| {
-            let header = &found.frame.header;
+
+        self.replayed.unused_frame_number = frames.keys().last().map_or(first, |last| last + 1);
+        let synced = frames.values().map(|located| {
+            let header = &located.frame.header;
             let sequences = &header.sequences;
             if !sequences.is_empty() && sequences.end - 1 <= acknowledged {
                 header.number
@@ -178,62 +200,74 @@ impl SegmentReplay<'_> {
             }
         });
         let synced = synced.max().unwrap_or(0);
-        let frames = self.those_that_count(frames, first, synced)?;
+
+        let frames = self.select_valid_frames(frames, first, synced)?;
         self.close_gap(acknowledged.saturating_add(1));
-        if let Some(last) = self.replayed.kept.last_mut() {
-            begins.retain(|(name, at)| *name == last.name && *at >= last.end);
-            last.torn = begins.into_iter().map(|(_, at)| at).collect();
+        if let Some(last) = self.replayed.segments.last_mut() {
+            frame_starts
+                .retain(|(name, frame_offset)| *name == last.name && *frame_offset >= last.end);
+            last.torn = frame_starts
+                .into_iter()
+                .map(|(_, frame_offset)| frame_offset)
+                .collect();
             self.replayed.next = last.next;
         }
         self.apply(frames)
     }
 
-    fn those_that_count<'s>(
+    fn select_valid_frames<'s>(
         &mut self,
         frames: BTreeMap<u64, ReplayProgress<'s>>,
         mut expected: u64,
         synced: u64,
     ) -> io::Result<Vec<ReplayProgress<'s>>> {
-        let mut counting = Vec::new();
-        for (number, found) in frames {
+        let mut valid_frames = Vec::new();
+        for (number, located) in frames {
             if number > expected && expected <= synced {
-                self.note_gap(&found);
+                self.open_gap(&located);
                 expected = number.min(synced + 1);
             }
-            if number > expected || number > synced && !found.is_whole()? {
-                self.replayed.torn = Some(located(found.segment, found.at, TORN));
+            if number > expected || number > synced && !located.is_intact()? {
+                self.replayed.torn = Some(corruption_at(located.segment, located.offset, TORN));
                 break;
             }
-            if !found.frame.header.sequences.is_empty() {
-                self.replayed.lost += self.close_gap(found.frame.header.sequences.start);
-                self.sequence = found.frame.header.sequences.end;
+
+            if !located.frame.header.sequences.is_empty() {
+                self.replayed.lost += self.close_gap(located.frame.header.sequences.start);
+                self.sequence = located.frame.header.sequences.end;
             }
+
             expected = number + 1;
-            let name = found.segment.name();
-            self.replayed.kept.pop_if(|kept| kept.name == name);
-            self.replayed.kept.push(ValidSegment {
+            let name = located.segment.name();
+            self.replayed
+                .segments
+                .pop_if(|segment| segment.name == name);
+            self.replayed.segments.push(ValidSegment {
                 name,
-                end: found.at + found.frame.length,
+                end: located.offset + located.frame.length,
                 next: expected,
                 torn: Vec::new(),
             });
-            counting.push(found);
+            valid_frames.push(located);
         }
-        Ok(counting)
+        Ok(valid_frames)
     }
 
     /// Records that frames are missing before this one.
-    fn note_gap(&mut self, behind: &ReplayProgress<'_>) {
-        let file = behind.segment.name().path();
-        let damage = match self.replayed.kept.last() {
-            Some(last) if last.name.path() == file => located(behind.segment, last.end, GONE),
-            _ if behind.at > 0 => located(behind.segment, 0, GONE),
+    fn open_gap(&mut self, next_frame: &ReplayProgress<'_>) {
+        let file = next_frame.segment.name().path();
+        let corruption = match self.replayed.segments.last() {
+            Some(last) if last.name.path() == file => {
+                corruption_at(next_frame.segment, last.end, UNREADABLE)
+            }
+            _ if next_frame.offset > 0 => corruption_at(next_frame.segment, 0, UNREADABLE),
             _ => Corruption::new(Some(file), "the data before this file is missing"),
         };
-        let is_first = self.replayed.kept.is_empty();
+
+        let is_first = self.replayed.segments.is_empty();
         self.gap
-            .get_or_insert((self.replayed.damage.len(), is_first));
-        self.replayed.damage.push(damage);
+            .get_or_insert((self.replayed.corruptions.len(), is_first));
+        self.replayed.corruptions.push(corruption);
         self.replayed.has_gaps = true;
     }
 
@@ -243,10 +277,11 @@ impl SegmentReplay<'_> {
         let Some((index, is_first)) = self.gap.take().filter(|_| sequence > self.sequence) else {
             return 0;
         };
-        let gone = Some((self.sequence, sequence - 1));
-        self.replayed.damage[index].sequences = gone;
+
+        let missing = Some((self.sequence, sequence - 1));
+        self.replayed.corruptions[index].sequences = missing;
         if is_first {
-            self.replayed.before = gone;
+            self.replayed.missing_prefix = missing;
             return 0;
         }
         sequence - self.sequence
@@ -254,68 +289,74 @@ impl SegmentReplay<'_> {
 
     /// Whether an interrupted checkpoint has already written the record to a bulk file. File bounds
     /// are not enough, because a range deletion extends them.
-    fn is_filed(&self, place: RecordKey) -> bool {
-        let file = self.filed.range(..=place).next_back();
-        file.is_some_and(|(_, last)| place <= *last) && self.store.is_in_bulk(place)
+    fn is_in_bulk_file(&self, key: RecordKey) -> bool {
+        let file = self.bulk_ranges.range(..=key).next_back();
+        file.is_some_and(|(_, last)| key <= *last) && self.store.is_in_bulk(key)
     }
 
     /// Applies the frames, skipping records that a later frame trims.
     fn apply(&mut self, frames: Vec<ReplayProgress<'_>>) -> io::Result<()> {
         let mut trimmed: BTreeMap<u32, u64> = BTreeMap::new();
-        for (stream, _, to) in frames.iter().flat_map(|found| &found.frame.changes.trims) {
+        for (stream, _, to) in frames
+            .iter()
+            .flat_map(|located| &located.frame.changes.trims)
+        {
             let below = trimmed.entry(*stream).or_default();
             *below = (*below).max(*to);
         }
+
         let mut segment = None;
-        for mut found in frames {
-            let name = found.segment.name();
+        for mut located in frames {
+            let name = located.segment.name();
             if segment.replace(name).is_some_and(|before| before != name) {
                 self.store.buffer().seal();
             }
-            for &(place, offset, length) in &found.frame.records {
-                let is_trimmed = trimmed.get(&place.stream) > Some(&place.sequence);
-                if is_trimmed || self.is_filed(place) {
+
+            for &(key, offset, length) in &located.frame.records {
+                let is_trimmed = trimmed.get(&key.stream) > Some(&key.sequence);
+                if is_trimmed || self.is_in_bulk_file(key) {
                     continue;
                 }
-                let at = found.at + offset;
-                match StoredRecord::open(place, found.segment.read(at, length)?.into()) {
-                    Ok(stored) => found.frame.changes.records.push(stored),
-                    Err(flaw) => {
+                let file_offset = located.offset + offset;
+                match StoredRecord::open(key, located.segment.read(file_offset, length)?.into()) {
+                    Ok(stored) => located.frame.changes.records.push(stored),
+                    Err(error) => {
                         self.replayed.lost += 1;
-                        self.replayed.damage.push(Corruption {
-                            sequences: Some((place.sequence, place.sequence)),
-                            ..located(found.segment, at, &flaw.to_string())
+                        self.replayed.corruptions.push(Corruption {
+                            sequences: Some((key.sequence, key.sequence)),
+                            ..corruption_at(located.segment, file_offset, &error.to_string())
                         });
                     }
                 }
             }
-            self.store.buffer().apply(&found.frame.changes);
+            self.store.buffer().apply(&located.frame.changes);
         }
         Ok(())
     }
 }
 
 impl ReplayProgress<'_> {
-    fn is_whole(&self) -> io::Result<bool> {
+    fn is_intact(&self) -> io::Result<bool> {
         let mut records = Vec::with_capacity(self.frame.records.len());
-        for &(place, offset, length) in &self.frame.records {
-            let value = self.segment.read(self.at + offset, length)?;
-            match StoredRecord::open(place, value.into()) {
+        for &(key, offset, length) in &self.frame.records {
+            let value = self.segment.read(self.offset + offset, length)?;
+            match StoredRecord::open(key, value.into()) {
                 Ok(stored) => records.push(stored),
                 Err(_) => return Ok(false),
             }
         }
-        let found = frame::digest(&records);
-        Ok(self.frame.digest.is_none_or(|digest| digest == found))
+
+        let actual = frame::digest(&records);
+        Ok(self.frame.digest.is_none_or(|digest| digest == actual))
     }
 }
 
 const TORN: &str = "a frame is incomplete";
-const GONE: &str = "a frame cannot be read";
+const UNREADABLE: &str = "a frame cannot be read";
 
-fn located(segment: &SegmentReader, at: u64, what: &str) -> Corruption {
+fn corruption_at(segment: &SegmentReader, offset: u64, description: &str) -> Corruption {
     Corruption {
-        offset: Some(at),
-        ..Corruption::new(Some(segment.name().path()), what)
+        offset: Some(offset),
+        ..Corruption::new(Some(segment.name().path()), description)
     }
 }

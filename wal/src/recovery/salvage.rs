@@ -26,15 +26,15 @@ pub(crate) struct SalvagedData {
     /// The cursor of each queue.
     pub(crate) cursors: BTreeMap<u32, u64>,
     /// Corruptions, other than torn tails.
-    pub(crate) damage: Vec<Corruption>,
+    pub(crate) corruptions: Vec<Corruption>,
     /// Torn tails.
     pub(crate) torn: Vec<Corruption>,
 }
 
 /// The log files in a directory, in order of creation.
-pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn log_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "log") && path.is_file() {
             files.push(path);
@@ -50,6 +50,7 @@ fn batch_files(store: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut files = Vec::new();
     for entry in entries {
         let path = entry?.path();
@@ -63,25 +64,31 @@ fn batch_files(store: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Whether RocksDB would hang while reading one of the store's files.
-pub(crate) fn is_mined(store: &Path) -> io::Result<bool> {
+pub(crate) fn has_false_recycled_headers(store: &Path) -> io::Result<bool> {
     let files = batch_files(store)?;
-    let mut mined = files.iter().map(|file| logfile::mines(file));
-    Ok(mined.any(|found| found.is_ok_and(|found| !found.is_empty())))
+    let mut results = files
+        .iter()
+        .map(|file| logfile::find_false_recycled_headers(file));
+    Ok(results.any(|offsets| offsets.is_ok_and(|offsets| !offsets.is_empty())))
 }
 
 /// Invalidates the corrupt fragments on which RocksDB would hang.
-pub(crate) fn defuse(store: &Path, damage: &mut Vec<Corruption>) -> io::Result<()> {
+pub(crate) fn invalidate_false_headers(
+    store: &Path,
+    corruptions: &mut Vec<Corruption>,
+) -> io::Result<()> {
     for file in batch_files(store)? {
-        let mines = logfile::mines(&file)?;
-        let Some(first) = mines.first() else {
+        let offsets = logfile::find_false_recycled_headers(&file)?;
+        let Some(first) = offsets.first() else {
             continue;
         };
-        logfile::defuse(&file, &mines)?;
+
+        logfile::invalidate_false_headers(&file, &offsets)?;
         let name = Path::new("store").join(file.file_name().unwrap_or_default());
         tracing::warn!(file = %name.display(), at = *first, "found a corrupt fragment with an invalid type");
         // In a log file this could be a torn tail. Missing data is detected later.
         if file.extension().is_none_or(|extension| extension != "log") {
-            damage.push(Corruption {
+            corruptions.push(Corruption {
                 offset: Some(*first),
                 ..Corruption::new(Some(name), "a checksum does not match")
             });
@@ -90,25 +97,26 @@ pub(crate) fn defuse(store: &Path, damage: &mut Vec<Corruption>) -> io::Result<(
     Ok(())
 }
 
-/// Reads the log files in a directory. `keep` selects the sequences to salvage.
-pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<SalvagedData> {
+/// Reads the log files in a directory. `is_wanted` selects the sequences to salvage.
+pub(crate) fn read(directory: &Path, is_wanted: impl Fn(u64) -> bool) -> io::Result<SalvagedData> {
     let mut salvage = SalvagedData::default();
-    for file in log_files(folder)? {
-        let found = logfile::read(&file, |_, batch| {
-            for put in logfile::puts(batch).unwrap_or_default() {
-                salvage.add_put(put, &keep);
+    for file in log_files(directory)? {
+        let contents = logfile::read(&file, |_, batch| {
+            for put in logfile::parse_puts(batch).unwrap_or_default() {
+                salvage.add_put(put, &is_wanted);
             }
         })?;
+
         let name = PathBuf::from("store").join(file.file_name().unwrap_or_default());
-        for flaw in found.flaws {
-            let damage = Corruption {
-                offset: Some(flaw.offset),
-                ..Corruption::new(Some(name.clone()), flaw.what)
+        for error in contents.errors {
+            let corruption = Corruption {
+                offset: Some(error.offset),
+                ..Corruption::new(Some(name.clone()), error.description)
             };
-            if flaw.inside {
-                salvage.damage.push(damage)
+            if error.precedes_valid_data {
+                salvage.corruptions.push(corruption)
             } else {
-                salvage.torn.push(damage)
+                salvage.torn.push(corruption)
             }
         }
     }
@@ -116,16 +124,16 @@ pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salv
 }
 
 impl SalvagedData {
-    fn add_put(&mut self, put: PutOperation<'_>, keep: &impl Fn(u64) -> bool) {
+    fn add_put(&mut self, put: PutOperation<'_>, is_wanted: &impl Fn(u64) -> bool) {
         if put.family == RECORDS {
-            let place = RecordKey::from_key(put.key).filter(|place| keep(place.sequence));
-            let stored = place.and_then(|place| {
-                StoredRecord::open(place, Bytes::copy_from_slice(put.value)).ok()
-            });
+            let key = RecordKey::from_bytes(put.key).filter(|key| is_wanted(key.sequence));
+            let stored =
+                key.and_then(|key| StoredRecord::open(key, Bytes::copy_from_slice(put.value)).ok());
             self.records
-                .extend(stored.map(|stored| (stored.place.sequence, stored)));
+                .extend(stored.map(|stored| (stored.key.sequence, stored)));
             return;
         }
+
         if put.family != 0 {
             return;
         }

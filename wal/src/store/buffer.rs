@@ -28,7 +28,7 @@ pub(crate) struct WriteBuffer {
 #[derive(Default)]
 struct SegmentDelta {
     /// `None` marks a deleted entry.
-    notes: BTreeMap<MetadataKey, Option<Vec<u8>>>,
+    metadata: BTreeMap<MetadataKey, Option<Vec<u8>>>,
     trims: BTreeMap<u32, (u64, u64)>,
     keys_below: Option<u64>,
     /// The segment's records are below this sequence number.
@@ -46,17 +46,19 @@ impl WriteBuffer {
     /// Applies the contents of a frame.
     pub(crate) fn apply(&mut self, changes: &AtomicWriteBatch) {
         for stored in &changes.records {
-            let records = self.records.entry(stored.place.stream).or_default();
+            let records = self.records.entry(stored.key.stream).or_default();
             records.push_back(stored.clone());
             self.bytes += stored.counts.bytes + OVERHEAD;
-            self.open.end = stored.place.sequence + 1;
+            self.open.end = stored.key.sequence + 1;
         }
-        for (key, note) in &changes.notes {
-            self.open.notes.insert(*key, Some(note.clone()));
+
+        for (key, value) in &changes.metadata {
+            self.open.metadata.insert(*key, Some(value.clone()));
         }
-        for key in &changes.forgotten {
-            self.open.notes.insert(*key, None);
+        for key in &changes.deleted_keys {
+            self.open.metadata.insert(*key, None);
         }
+
         for &(stream, from, to) in &changes.trims {
             let trim = self.open.trims.entry(stream).or_insert((from, to));
             *trim = (trim.0.min(from), trim.1.max(to));
@@ -69,7 +71,8 @@ impl WriteBuffer {
         let Some(records) = self.records.get_mut(&stream) else {
             return;
         };
-        for stored in records.drain(..before(records, to)) {
+
+        for stored in records.drain(..count_below(records, to)) {
             self.bytes -= stored.counts.bytes + OVERHEAD;
         }
         if records.is_empty() {
@@ -88,22 +91,26 @@ impl WriteBuffer {
         let Some(delta) = self.sealed.front() else {
             return changes;
         };
+
         for records in self.records.values() {
-            let own = records.range(..before(records, delta.end));
-            changes.records.extend(own.cloned());
+            let sealed_records = records.range(..count_below(records, delta.end));
+            changes.records.extend(sealed_records.cloned());
         }
-        for (key, note) in &delta.notes {
-            match note {
-                Some(note) => changes.notes.push((*key, note.clone())),
-                None => changes.forgotten.push(*key),
+
+        for (key, value) in &delta.metadata {
+            match value {
+                Some(value) => changes.metadata.push((*key, value.clone())),
+                None => changes.deleted_keys.push(*key),
             }
         }
-        (changes.trims, changes.keys_below) = (delta.trims().collect(), delta.keys_below);
+
+        changes.trims = delta.trims().collect();
+        changes.keys_below = delta.keys_below;
         changes
     }
 
     /// Removes the oldest sealed segment's changes once RocksDB has them.
-    pub(crate) fn forget_oldest(&mut self) {
+    pub(crate) fn remove_oldest(&mut self) {
         let end = self.sealed.pop_front().map_or(0, |delta| delta.end);
         for stream in self.records.keys().copied().collect::<Vec<_>>() {
             self.drop_below(stream, end);
@@ -120,20 +127,21 @@ impl WriteBuffer {
     }
 
     /// Applies the buffered changes for the wanted keys to metadata read from RocksDB.
-    pub(crate) fn amend(
+    pub(crate) fn overlay_metadata(
         &self,
-        notes: &mut BTreeMap<MetadataKey, Vec<u8>>,
+        metadata: &mut BTreeMap<MetadataKey, Vec<u8>>,
         is_wanted: impl Fn(MetadataKey) -> bool,
     ) {
         for delta in self.deltas() {
-            for (key, note) in delta.notes.iter().filter(|(key, _)| is_wanted(**key)) {
-                match note {
-                    Some(note) => notes.insert(*key, note.clone()),
-                    None => notes.remove(key),
+            for (key, value) in delta.metadata.iter().filter(|(key, _)| is_wanted(**key)) {
+                match value {
+                    Some(value) => metadata.insert(*key, value.clone()),
+                    None => metadata.remove(key),
                 };
             }
             if let Some(below) = delta.keys_below {
-                notes.retain(|key, _| !matches!(key, MetadataKey::Keys(first) if *first < below));
+                metadata
+                    .retain(|key, _| !matches!(key, MetadataKey::Keys(first) if *first < below));
             }
         }
     }
@@ -141,7 +149,7 @@ impl WriteBuffer {
     /// The records of a stream, starting at `from`.
     pub(crate) fn records(&self, from: RecordKey) -> impl Iterator<Item = &StoredRecord> {
         let records = self.records.get(&from.stream).into_iter();
-        records.flat_map(move |records| records.range(before(records, from.sequence)..))
+        records.flat_map(move |records| records.range(count_below(records, from.sequence)..))
     }
 
     /// The memory used by the buffered records.
@@ -151,6 +159,6 @@ impl WriteBuffer {
 }
 
 /// The number of records below `sequence`.
-fn before(records: &VecDeque<StoredRecord>, sequence: u64) -> usize {
-    records.partition_point(|stored| stored.place.sequence < sequence)
+fn count_below(records: &VecDeque<StoredRecord>, sequence: u64) -> usize {
+    records.partition_point(|stored| stored.key.sequence < sequence)
 }

@@ -19,12 +19,14 @@ impl RocksStore {
         options: &Options,
         next: Option<u64>,
     ) -> Result<u64, StoreError> {
-        let _alone = self.checkpointing();
+        let _guard = self.lock_checkpoints();
         let mut changes = self.buffer().oldest();
-        let (records, mut bulk_bytes) = (std::mem::take(&mut changes.records), 0);
+        let records = std::mem::take(&mut changes.records);
+        let mut bulk_bytes = 0;
+
         // An SST file may already cover the gap between two runs, and files must not overlap.
-        let follows = |one: &StoredRecord, next: &StoredRecord| {
-            next.place.stream == one.place.stream && next.previous == one.place.sequence
+        let follows = |previous: &StoredRecord, next: &StoredRecord| {
+            next.key.stream == previous.key.stream && next.previous == previous.key.sequence
         };
         for run in records.chunk_by(follows) {
             let bytes: u64 = run.iter().map(|stored| stored.counts.bytes).sum();
@@ -35,9 +37,10 @@ impl RocksStore {
                 changes.records.extend_from_slice(run);
             }
         }
-        changes.notes.extend(next.map(position));
+
+        changes.metadata.extend(next.map(encode_position));
         self.write(&changes, true)?;
-        self.buffer().forget_oldest();
+        self.buffer().remove_oldest();
         Ok(bulk_bytes)
     }
 
@@ -45,7 +48,7 @@ impl RocksStore {
     /// The trims and their cursors are already fsynced in the segments.
     pub(crate) fn trim(&self) -> Result<(), StoreError> {
         // A running checkpoint may hold records that have been trimmed since it started.
-        let _alone = self.checkpointing();
+        let _guard = self.lock_checkpoints();
         let changes = AtomicWriteBatch {
             trims: self.buffer().trims(),
             ..AtomicWriteBatch::default()
@@ -59,6 +62,6 @@ impl RocksStore {
 }
 
 /// The metadata entry that records that RocksDB has every frame before `next`.
-pub(crate) fn position(next: u64) -> (MetadataKey, Vec<u8>) {
+pub(crate) fn encode_position(next: u64) -> (MetadataKey, Vec<u8>) {
     (MetadataKey::Checkpoint, next.to_le_bytes().to_vec())
 }

@@ -48,17 +48,18 @@ impl Options {
 pub(crate) struct DiskSpace {
     path: PathBuf,
     reserve: u64,
-    looked: Option<Instant>,
+    refreshed_at: Option<Instant>,
     free: u64,
 }
 
 impl DiskSpace {
     pub(crate) fn new(options: &Options) -> Self {
-        let (path, reserve) = (options.path.clone(), options.free_bytes_min());
+        let path = options.path.clone();
+        let reserve = options.free_bytes_min();
         Self {
             path,
             reserve,
-            looked: None,
+            refreshed_at: None,
             free: 0,
         }
     }
@@ -67,10 +68,10 @@ impl DiskSpace {
     /// full disk.
     pub(crate) fn is_full(&mut self) -> bool {
         if self
-            .looked
-            .is_none_or(|looked| looked.elapsed() >= REFRESH_INTERVAL)
+            .refreshed_at
+            .is_none_or(|refreshed_at| refreshed_at.elapsed() >= REFRESH_INTERVAL)
         {
-            self.looked = Some(Instant::now());
+            self.refreshed_at = Some(Instant::now());
             self.free = free(&self.path).unwrap_or(u64::MAX);
         }
         self.free < self.reserve
@@ -98,7 +99,7 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Free bytes above the reserve, if known.
-pub(crate) fn room(options: &Options) -> Option<u64> {
+pub(crate) fn usable_bytes(options: &Options) -> Option<u64> {
     free(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
 }
 
@@ -115,8 +116,8 @@ pub(crate) fn free(path: &Path) -> Option<u64> {
 
 /// The size of the file system of `path`, if known. The path need not exist yet.
 fn size(path: &Path) -> Option<u64> {
-    let mut places = path.ancestors().chain([Path::new(".")]);
-    let stat = places.find_map(|place| rustix::fs::statvfs(place).ok())?;
+    let mut directories = path.ancestors().chain([Path::new(".")]);
+    let stat = directories.find_map(|directory| rustix::fs::statvfs(directory).ok())?;
     Some(stat.f_blocks.saturating_mul(stat.f_frsize)).filter(|size| *size > 0)
 }
 

@@ -31,11 +31,11 @@ pub(crate) struct WatermarkValue {
 pub(crate) struct HighWatermark {
     file: File,
     /// Whether a valid watermark existed at opening.
-    found: bool,
-    turn: u64,
-    marked: WatermarkValue,
+    was_found: bool,
+    generation: u64,
+    value: WatermarkValue,
     /// The sequence of the previous watermark.
-    before: u64,
+    previous_sequence: u64,
 }
 
 impl HighWatermark {
@@ -47,50 +47,57 @@ impl HighWatermark {
             .create(true)
             .truncate(false)
             .open(path)?;
-        let slots = [read(&file, 0), read(&file, SLOT)];
-        let newest = slots.into_iter().flatten().max_by_key(|(turn, _)| *turn);
-        let (turn, marked) = newest.unwrap_or_default();
+
+        let slots = [read_slot(&file, 0), read_slot(&file, SLOT)];
+        let newest = slots
+            .into_iter()
+            .flatten()
+            .max_by_key(|(generation, _)| *generation);
+        let (generation, value) = newest.unwrap_or_default();
         Ok(Self {
             file,
-            found: newest.is_some(),
-            turn,
-            marked,
-            before: marked.sequence,
+            was_found: newest.is_some(),
+            generation,
+            value,
+            previous_sequence: value.sequence,
         })
     }
 
     /// Switches to this file, which may be on a different mount.
     pub(crate) fn move_to(&mut self, path: &Path) -> io::Result<()> {
         self.file = Self::open(path)?.file;
-        self.write(self.marked);
+        self.write(self.value);
         Ok(())
     }
 
     /// Reads the watermark in this file, or `None` if there is no valid one.
     pub(crate) fn peek(path: &Path) -> Option<WatermarkValue> {
         let file = File::open(path).ok()?;
-        let slots = [read(&file, 0), read(&file, SLOT)];
-        let newest = slots.into_iter().flatten().max_by_key(|(turn, _)| *turn);
-        newest.map(|(_, marked)| marked)
+        let slots = [read_slot(&file, 0), read_slot(&file, SLOT)];
+        let newest = slots
+            .into_iter()
+            .flatten()
+            .max_by_key(|(generation, _)| *generation);
+        newest.map(|(_, value)| value)
     }
 
-    pub(crate) fn marked(&self) -> WatermarkValue {
-        self.marked
+    pub(crate) fn value(&self) -> WatermarkValue {
+        self.value
     }
 
     /// The last sequence acknowledged before the latest group.
-    pub(crate) fn before(&self) -> u64 {
-        self.before
+    pub(crate) fn previous_sequence(&self) -> u64 {
+        self.previous_sequence
     }
 
     /// Whether a valid watermark existed at opening.
     pub(crate) fn was_found(&self) -> bool {
-        self.found
+        self.was_found
     }
 
     /// Advances the watermark to `sequence` and adds `records` to the total.
     pub(crate) fn set(&mut self, sequence: u64, records: u64) {
-        let records = self.marked.records + records;
+        let records = self.value.records + records;
         self.write(WatermarkValue {
             sequence,
             records,
@@ -103,7 +110,7 @@ impl HighWatermark {
     pub(crate) fn reset(&mut self, sequence: u64) -> io::Result<()> {
         self.write(WatermarkValue {
             sequence,
-            records: self.marked.records,
+            records: self.value.records,
             closed: false,
         });
         self.file.sync_all()
@@ -113,7 +120,7 @@ impl HighWatermark {
     pub(crate) fn close(&mut self, sequence: u64) {
         self.write(WatermarkValue {
             sequence,
-            records: self.marked.records,
+            records: self.value.records,
             closed: true,
         });
         if let Err(error) = self.file.sync_all() {
@@ -121,41 +128,45 @@ impl HighWatermark {
         }
     }
 
-    fn write(&mut self, marked: WatermarkValue) {
-        self.turn += 1;
-        if marked.sequence != self.marked.sequence {
-            self.before = self.marked.sequence;
+    fn write(&mut self, value: WatermarkValue) {
+        self.generation += 1;
+        if value.sequence != self.value.sequence {
+            self.previous_sequence = self.value.sequence;
         }
-        self.marked = marked;
+        self.value = value;
+
         let mut slot = [0; BYTES];
-        slot[..8].copy_from_slice(&self.turn.to_le_bytes());
-        slot[8..16].copy_from_slice(&marked.sequence.to_le_bytes());
-        slot[16..24].copy_from_slice(&marked.records.to_le_bytes());
-        slot[24] = u8::from(marked.closed);
-        let sum = crc32c::crc32c(&slot[..25]);
-        slot[25..].copy_from_slice(&sum.to_le_bytes());
+        slot[..8].copy_from_slice(&self.generation.to_le_bytes());
+        slot[8..16].copy_from_slice(&value.sequence.to_le_bytes());
+        slot[16..24].copy_from_slice(&value.records.to_le_bytes());
+        slot[24] = u8::from(value.closed);
+        let checksum = crc32c::crc32c(&slot[..25]);
+        slot[25..].copy_from_slice(&checksum.to_le_bytes());
+
         // The watermark only helps to detect corruption; the data does not depend on it.
-        if let Err(error) = self.file.write_all_at(&slot, (self.turn % 2) * SLOT) {
+        if let Err(error) = self.file.write_all_at(&slot, (self.generation % 2) * SLOT) {
             tracing::warn!(%error, "cannot write the WAL's high watermark");
         }
     }
 }
 
-fn read(file: &File, at: u64) -> Option<(u64, WatermarkValue)> {
+fn read_slot(file: &File, offset: u64) -> Option<(u64, WatermarkValue)> {
     let mut slot = [0; BYTES];
-    file.read_exact_at(&mut slot, at).ok()?;
-    let number = |at: usize| {
+    file.read_exact_at(&mut slot, offset).ok()?;
+
+    let read_u64 = |offset: usize| {
         let mut bytes = [0; 8];
-        bytes.copy_from_slice(&slot[at..at + 8]);
+        bytes.copy_from_slice(&slot[offset..offset + 8]);
         u64::from_le_bytes(bytes)
     };
-    let sum = crc32c::crc32c(&slot[..25]).to_le_bytes();
-    let marked = WatermarkValue {
-        sequence: number(8),
-        records: number(16),
+
+    let checksum = crc32c::crc32c(&slot[..25]).to_le_bytes();
+    let value = WatermarkValue {
+        sequence: read_u64(8),
+        records: read_u64(16),
         closed: slot[24] == 1,
     };
-    (slot[25..] == sum).then(|| (number(0), marked))
+    (slot[25..] == checksum).then(|| (read_u64(0), value))
 }
 
 #[cfg(test)]
@@ -164,30 +175,33 @@ mod tests {
 
     #[test]
     fn torn_write_leaves_the_previous_watermark() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("mark");
-        let mut mark = HighWatermark::open(&path).unwrap();
-        assert_eq!(mark.marked(), WatermarkValue::default());
-        mark.set(7, 7);
-        mark.set(9, 2);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("mark");
+        let mut high_watermark = HighWatermark::open(&path).unwrap();
+        assert_eq!(high_watermark.value(), WatermarkValue::default());
+        high_watermark.set(7, 7);
+        high_watermark.set(9, 2);
         let newest = WatermarkValue {
             sequence: 9,
             records: 9,
             closed: false,
         };
-        assert_eq!(HighWatermark::open(&path).unwrap().marked(), newest);
+        assert_eq!(HighWatermark::open(&path).unwrap().value(), newest);
 
         let file = File::options().write(true).open(&path).unwrap();
         file.write_all_at(b"torn", 10).unwrap();
-        let before = WatermarkValue {
+        let previous_sequence = WatermarkValue {
             sequence: 7,
             records: 7,
             closed: false,
         };
-        assert_eq!(HighWatermark::open(&path).unwrap().marked(), before);
+        assert_eq!(
+            HighWatermark::open(&path).unwrap().value(),
+            previous_sequence
+        );
 
-        let mut mark = HighWatermark::open(&path).unwrap();
-        mark.close(9);
-        assert!(HighWatermark::open(&path).unwrap().marked().closed);
+        let mut high_watermark = HighWatermark::open(&path).unwrap();
+        high_watermark.close(9);
+        assert!(HighWatermark::open(&path).unwrap().value().closed);
     }
 }

@@ -53,7 +53,7 @@ impl WalId {
     }
 
     /// The WAL that wrote a log or SST file, or `None` if the file has no readable ID.
-    pub(crate) fn of_file(path: &Path) -> Option<Self> {
+    pub(crate) fn read_from_file(path: &Path) -> Option<Self> {
         if path.extension()? == "log" {
             let mut id = None;
             let find_id = |_, batch: &[u8]| {

@@ -34,20 +34,20 @@ impl DirectoryLock {
             .truncate(false)
             .open(path.join(LOCK))
             .map_err(LockError::Failed)?;
-        Self::of(file)
+        Self::lock_file(file)
     }
 
     /// Locks a WAL for reading without creating the lock file. If the file is missing, no process
     /// of this version has the WAL open.
-    pub(crate) fn take_quietly(path: &Path) -> Result<Self, LockError> {
+    pub(crate) fn acquire_existing(path: &Path) -> Result<Self, LockError> {
         match File::open(path.join(LOCK)) {
-            Ok(file) => Self::of(file),
+            Ok(file) => Self::lock_file(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self { file: None }),
             Err(error) => Err(LockError::Failed(error)),
         }
     }
 
-    fn of(file: File) -> Result<Self, LockError> {
+    fn lock_file(file: File) -> Result<Self, LockError> {
         match file.try_lock() {
             Ok(()) => Ok(Self { file: Some(file) }),
             Err(TryLockError::WouldBlock) => Err(LockError::Taken),
@@ -81,9 +81,11 @@ pub(crate) fn is_store_held(store: &Path) -> bool {
     else {
         return false;
     };
-    let held = rustix::fs::fcntl_lock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
+
+    let result =
+        rustix::fs::fcntl_lock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
     matches!(
-        held,
+        result,
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS)
     )
 }
@@ -94,21 +96,21 @@ mod tests {
 
     #[test]
     fn lock_is_exclusive() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(DirectoryLock::take_quietly(folder.path()).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        drop(DirectoryLock::acquire_existing(directory.path()).unwrap());
         assert!(
-            !folder.path().join(LOCK).exists(),
+            !directory.path().join(LOCK).exists(),
             "a read lock creates no file"
         );
-        let held = DirectoryLock::acquire(folder.path()).unwrap();
+        let result = DirectoryLock::acquire(directory.path()).unwrap();
         for again in [
-            DirectoryLock::acquire(folder.path()),
-            DirectoryLock::take_quietly(folder.path()),
+            DirectoryLock::acquire(directory.path()),
+            DirectoryLock::acquire_existing(directory.path()),
         ] {
             assert!(matches!(again, Err(LockError::Taken)));
         }
-        drop(held);
-        drop(DirectoryLock::acquire(folder.path()).unwrap());
-        assert!(!is_store_held(folder.path()));
+        drop(result);
+        drop(DirectoryLock::acquire(directory.path()).unwrap());
+        assert!(!is_store_held(directory.path()));
     }
 }

@@ -18,23 +18,24 @@ use crate::index::WalIndex;
 
 /// The maximum age of the backup while queues progress. New queues and streams are backed up at
 /// once.
-const EVERY: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The file header.
 const MAGIC: &[u8; 16] = b"corten notes 1\n\n";
 
 /// The backup file in the WAL directory.
-pub(crate) fn path(log: &Path) -> PathBuf {
-    log.join("notes")
+pub(crate) fn path(wal_path: &Path) -> PathBuf {
+    wal_path.join("notes")
 }
 
 /// Encodes metadata in chunks. With thousands of queues, one growing buffer or a list of all entries
 /// would take several times the memory.
-pub(crate) fn encode(notes: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>) -> Vec<Vec<u8>> {
+pub(crate) fn encode(metadata: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>) -> Vec<Vec<u8>> {
     const CHUNK_BYTES: usize = 60 << 10;
-    let (mut chunks, mut fields) = (Vec::new(), FieldWriter(MAGIC.to_vec()));
-    for (key, note) in notes {
-        fields.bytes(&key.bytes()).bytes(&note);
+    let mut chunks = Vec::new();
+    let mut fields = FieldWriter(MAGIC.to_vec());
+    for (key, value) in metadata {
+        fields.bytes(&key.bytes()).bytes(&value);
         if fields.0.len() >= CHUNK_BYTES {
             chunks.push(fields.0.clone());
             fields.0.clear();
@@ -45,44 +46,47 @@ pub(crate) fn encode(notes: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>) ->
 }
 
 /// Writes the result of [`encode`] atomically.
-pub(crate) fn write(log: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
-    let beside = log.join("notes.new");
+pub(crate) fn write(wal_path: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
+    let temporary_path = wal_path.join("notes.new");
     // Queue names contain the names of tenants.
     let mut file = File::options()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&beside)?;
-    let mut sum = 0;
+        .open(&temporary_path)?;
+
+    let mut checksum = 0;
     for chunk in chunks {
-        sum = crc32c::crc32c_append(sum, chunk);
+        checksum = crc32c::crc32c_append(checksum, chunk);
         file.write_all(chunk)?;
     }
-    file.write_all(&sum.to_le_bytes())?;
+    file.write_all(&checksum.to_le_bytes())?;
+
     file.sync_all()?;
-    fs::rename(beside, path(log))
+    fs::rename(temporary_path, path(wal_path))
 }
 
 /// Reads the backup. Returns `None` if it is missing or corrupt.
-pub(crate) fn read(log: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
-    let bytes = fs::read(path(log)).ok()?;
-    let (body, sum) = bytes.split_last_chunk::<4>()?;
-    if u32::from_le_bytes(*sum) != crc32c::crc32c(body) {
+pub(crate) fn read(wal_path: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
+    let bytes = fs::read(path(wal_path)).ok()?;
+    let (body, checksum) = bytes.split_last_chunk::<4>()?;
+    if u32::from_le_bytes(*checksum) != crc32c::crc32c(body) {
         return None;
     }
+
     let mut fields = FieldReader(body.strip_prefix(MAGIC)?);
-    let mut notes = Vec::new();
+    let mut metadata = Vec::new();
     while let Some(key) = fields.bytes() {
-        let note = fields.bytes()?;
-        notes.extend(MetadataKey::parse(key).map(|key| (key, note.to_vec())));
+        let value = fields.bytes()?;
+        metadata.extend(MetadataKey::parse(key).map(|key| (key, value.to_vec())));
     }
-    Some(notes)
+    Some(metadata)
 }
 
 /// Decides when to refresh the backup.
 pub(crate) struct MetadataBackup {
-    written: Option<Instant>,
+    written_at: Option<Instant>,
     /// The numbers of queues, streams and counters, and the next IDs, at the last backup.
     shape: [usize; 5],
     groups: u64,
@@ -91,31 +95,34 @@ pub(crate) struct MetadataBackup {
 impl MetadataBackup {
     pub(crate) fn new() -> Self {
         Self {
-            written: None,
+            written_at: None,
             shape: [0; 5],
             groups: 0,
         }
     }
 
     /// The encoded metadata to back up now, if a backup is due.
-    pub(crate) fn due(&mut self, index: &WalIndex, groups: u64) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn encode_if_due(&mut self, index: &WalIndex, groups: u64) -> Option<Vec<Vec<u8>>> {
         let shape = [
             index.queues.len(),
             index.streams.len(),
-            index.tallies.cells().count(),
-            index.clock.queue as usize,
-            index.clock.stream as usize,
+            index.counters.cells().count(),
+            index.next_ids.queue as usize,
+            index.next_ids.stream as usize,
         ];
-        let moved = groups != self.groups
+
+        let is_stale = groups != self.groups
             && self
-                .written
-                .is_none_or(|written| written.elapsed() >= EVERY);
-        if shape == self.shape && !moved {
+                .written_at
+                .is_none_or(|written_at| written_at.elapsed() >= INTERVAL);
+        if shape == self.shape && !is_stale {
             return None;
         }
-        (self.shape, self.groups) = (shape, groups);
-        self.written = Some(Instant::now());
-        Some(encode(index.all_notes()))
+
+        self.shape = shape;
+        self.groups = groups;
+        self.written_at = Some(Instant::now());
+        Some(encode(index.encode_metadata()))
     }
 }
 
@@ -125,32 +132,32 @@ mod tests {
 
     #[test]
     fn backup_of_several_chunks_is_read_back() {
-        let folder = tempfile::tempdir().unwrap();
-        let notes = (0..2000).map(|id| (MetadataKey::Queue(id), vec![7; 100]));
-        write(folder.path(), &encode(notes.clone())).unwrap();
-        assert_eq!(read(folder.path()), Some(notes.collect()));
+        let directory = tempfile::tempdir().unwrap();
+        let metadata = (0..2000).map(|id| (MetadataKey::Queue(id), vec![7; 100]));
+        write(directory.path(), &encode(metadata.clone())).unwrap();
+        assert_eq!(read(directory.path()), Some(metadata.collect()));
     }
 
     #[test]
     fn truncated_or_corrupt_backup_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(read(folder.path()), None);
-        let notes = vec![
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(read(directory.path()), None);
+        let metadata = vec![
             (MetadataKey::Queue(1), b"a".to_vec()),
             (MetadataKey::Head(3), vec![]),
         ];
-        write(folder.path(), &encode(notes.clone())).unwrap();
-        assert_eq!(read(folder.path()), Some(notes));
-        let whole = fs::read(path(folder.path())).unwrap();
+        write(directory.path(), &encode(metadata.clone())).unwrap();
+        assert_eq!(read(directory.path()), Some(metadata));
+        let whole = fs::read(path(directory.path())).unwrap();
         for length in 0..whole.len() {
-            fs::write(path(folder.path()), &whole[..length]).unwrap();
-            assert_eq!(read(folder.path()), None, "cut at {length}");
+            fs::write(path(directory.path()), &whole[..length]).unwrap();
+            assert_eq!(read(directory.path()), None, "cut at {length}");
         }
         for at in 0..whole.len() {
             let mut bytes = whole.clone();
             bytes[at] ^= 4;
-            fs::write(path(folder.path()), &bytes).unwrap();
-            assert_eq!(read(folder.path()), None, "flipped at {at}");
+            fs::write(path(directory.path()), &bytes).unwrap();
+            assert_eq!(read(directory.path()), None, "flipped at {at}");
         }
     }
 }

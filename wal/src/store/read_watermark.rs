@@ -23,25 +23,25 @@ const FILE: &str = "handed";
 pub(crate) struct ReadWatermark {
     file: RwLock<File>,
     /// Whether there are writes that have not been fsynced.
-    moved: AtomicBool,
+    is_dirty: AtomicBool,
     /// Whether a failure has been logged.
-    failed: AtomicBool,
+    has_logged_failure: AtomicBool,
 }
 
 impl ReadWatermark {
-    pub(crate) fn open(log: &Path) -> io::Result<Self> {
+    pub(crate) fn open(wal_path: &Path) -> io::Result<Self> {
         Ok(Self {
-            file: RwLock::new(open(log)?),
-            moved: AtomicBool::new(false),
-            failed: AtomicBool::new(false),
+            file: RwLock::new(open_file(wal_path)?),
+            is_dirty: AtomicBool::new(false),
+            has_logged_failure: AtomicBool::new(false),
         })
     }
 
     /// Reopens the file in this directory, which may have been remounted.
-    pub(crate) fn move_to(&self, log: &Path) -> io::Result<()> {
-        let file = open(log)?;
+    pub(crate) fn move_to(&self, wal_path: &Path) -> io::Result<()> {
+        let file = open_file(wal_path)?;
         *self.file.write().unwrap_or_else(PoisonError::into_inner) = file;
-        self.failed.store(false, Ordering::Relaxed);
+        self.has_logged_failure.store(false, Ordering::Relaxed);
         Ok(())
     }
 
@@ -50,15 +50,20 @@ impl ReadWatermark {
     }
 
     /// The sequence number below which a queue's records may have been dispatched; 0 if unknown.
-    pub(crate) fn of(&self, queue: u32) -> u64 {
-        let mut place = [0; BYTES];
-        if self.file().read_exact_at(&mut place, at(queue)).is_err() {
+    pub(crate) fn get(&self, queue: u32) -> u64 {
+        let mut slot = [0; BYTES];
+        if self
+            .file()
+            .read_exact_at(&mut slot, slot_offset(queue))
+            .is_err()
+        {
             return 0;
         }
+
         let mut sequence = [0; 8];
-        sequence.copy_from_slice(&place[..8]);
+        sequence.copy_from_slice(&slot[..8]);
         let sequence = u64::from_le_bytes(sequence);
-        if encode(queue, sequence) == place {
+        if encode_slot(queue, sequence) == slot {
             sequence
         } else {
             0
@@ -70,11 +75,11 @@ impl ReadWatermark {
     pub(crate) fn record(&self, queue: u32, sequence: u64) {
         let written = self
             .file()
-            .write_all_at(&encode(queue, sequence), at(queue));
-        self.moved.store(true, Ordering::Relaxed);
+            .write_all_at(&encode_slot(queue, sequence), slot_offset(queue));
+        self.is_dirty.store(true, Ordering::Relaxed);
         // The watermark only identifies possible duplicates, so a failure loses no data.
         if let Err(error) = written
-            && !self.failed.swap(true, Ordering::Relaxed)
+            && !self.has_logged_failure.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(%error, "failed to write the WAL's read watermark");
         }
@@ -82,7 +87,7 @@ impl ReadWatermark {
 
     /// Fsyncs the file if it has changed.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        if self.moved.swap(false, Ordering::Relaxed) {
+        if self.is_dirty.swap(false, Ordering::Relaxed) {
             self.file().sync_data()
         } else {
             Ok(())
@@ -90,25 +95,25 @@ impl ReadWatermark {
     }
 }
 
-fn open(log: &Path) -> io::Result<File> {
+fn open_file(wal_path: &Path) -> io::Result<File> {
     File::options()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
-        .open(log.join(FILE))
+        .open(wal_path.join(FILE))
 }
 
-fn at(queue: u32) -> u64 {
+fn slot_offset(queue: u32) -> u64 {
     u64::from(queue) * BYTES as u64
 }
 
-fn encode(queue: u32, sequence: u64) -> [u8; BYTES] {
-    let mut place = [0; BYTES];
-    place[..8].copy_from_slice(&sequence.to_le_bytes());
-    let sum = crc32c::crc32c_append(crc32c::crc32c(&queue.to_le_bytes()), &place[..12]);
-    place[12..].copy_from_slice(&sum.to_le_bytes());
-    place
+fn encode_slot(queue: u32, sequence: u64) -> [u8; BYTES] {
+    let mut slot = [0; BYTES];
+    slot[..8].copy_from_slice(&sequence.to_le_bytes());
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&queue.to_le_bytes()), &slot[..12]);
+    slot[12..].copy_from_slice(&checksum.to_le_bytes());
+    slot
 }
 
 #[cfg(test)]
@@ -117,25 +122,28 @@ mod tests {
 
     #[test]
     fn each_queue_has_a_slot_and_a_torn_slot_reads_as_zero() {
-        let folder = tempfile::tempdir().unwrap();
-        let handed = ReadWatermark::open(folder.path()).unwrap();
-        assert_eq!(handed.of(7), 0);
+        let directory = tempfile::tempdir().unwrap();
+        let read_watermark = ReadWatermark::open(directory.path()).unwrap();
+        assert_eq!(read_watermark.get(7), 0);
         for (queue, sequence) in [(1, 10), (7, 1 << 40), (1, 11)] {
-            handed.record(queue, sequence);
+            read_watermark.record(queue, sequence);
         }
-        handed.sync().unwrap();
-        let handed = ReadWatermark::open(folder.path()).unwrap();
-        assert_eq!((handed.of(1), handed.of(7)), (11, 1 << 40));
+        read_watermark.sync().unwrap();
+        let read_watermark = ReadWatermark::open(directory.path()).unwrap();
         assert_eq!(
-            (handed.of(0), handed.of(2)),
+            (read_watermark.get(1), read_watermark.get(7)),
+            (11, 1 << 40)
+        );
+        assert_eq!(
+            (read_watermark.get(0), read_watermark.get(2)),
             (0, 0),
             "an empty slot reads as zero"
         );
         let file = File::options()
             .write(true)
-            .open(folder.path().join(FILE))
+            .open(directory.path().join(FILE))
             .unwrap();
-        file.write_all_at(b"x", at(7) + 2).unwrap();
-        assert_eq!((handed.of(1), handed.of(7)), (11, 0));
+        file.write_all_at(b"x", slot_offset(7) + 2).unwrap();
+        assert_eq!((read_watermark.get(1), read_watermark.get(7)), (11, 0));
     }
 }

@@ -43,11 +43,15 @@ impl StoreMemory {
 }
 
 /// Database-wide options.
-pub(crate) fn database(memory: &StoreMemory, care: RecoveryMode) -> rocksdb::Options {
+pub(crate) fn database_options(
+    memory: &StoreMemory,
+    recovery_mode: RecoveryMode,
+) -> rocksdb::Options {
     let mut database = rocksdb::Options::default();
     database.create_if_missing(true);
     database.create_missing_column_families(true);
-    database.set_paranoid_checks(care == RecoveryMode::Strict);
+    database.set_paranoid_checks(recovery_mode == RecoveryMode::Strict);
+
     // The stricter mode refuses to open after some power failures. Loss that this mode hides is
     // detected by the WAL's own verification.
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -55,6 +59,7 @@ pub(crate) fn database(memory: &StoreMemory, care: RecoveryMode) -> rocksdb::Opt
     // Log files are not recycled (`recycle_log_file_num`): they only hold checkpoints, and
     // recycling would overwrite the hard links in quarantine.
     database.set_atomic_flush(true);
+
     // One limit for the memtables of all column families.
     database.set_write_buffer_manager(&memory.memtables);
     database.set_max_background_jobs(2);
@@ -64,6 +69,7 @@ pub(crate) fn database(memory: &StoreMemory, care: RecoveryMode) -> rocksdb::Opt
     database.set_max_open_files(OPEN_FILES);
     database.set_skip_stats_update_on_db_open(true);
     database.set_bytes_per_sync(1 << 20);
+
     // Avoid periodic threads and an ever-growing info log.
     database.set_stats_dump_period_sec(0);
     database.set_stats_persist_period_sec(0);
@@ -74,11 +80,12 @@ pub(crate) fn database(memory: &StoreMemory, care: RecoveryMode) -> rocksdb::Opt
 }
 
 /// Options for the records column family.
-pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
+pub(crate) fn record_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut records = rocksdb::Options::default();
     records.set_write_buffer_size(options.rocksdb_bytes() / 2);
     records.set_max_write_buffer_number(3);
     records.set_arena_block_size(256 << 10);
+
     records.set_level_zero_file_num_compaction_trigger(LEVEL0_FILES);
     records.set_level_zero_slowdown_writes_trigger(NEVER);
     records.set_level_zero_stop_writes_trigger(NEVER);
@@ -86,6 +93,7 @@ pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
     records.set_hard_pending_compaction_bytes_limit(NEVER_BYTES);
     records.set_max_bytes_for_level_base(512 << 20);
     records.set_target_file_size_base(64 << 20);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(BLOCK_BYTES);
@@ -94,23 +102,25 @@ pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
 }
 
 /// Options for the metadata column family.
-pub(crate) fn notes(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut notes = rocksdb::Options::default();
-    notes.set_write_buffer_size((options.rocksdb_bytes() / 8).max(1 << 20));
-    notes.set_arena_block_size(64 << 10);
+pub(crate) fn metadata_options(options: &Options, cache: &Cache) -> rocksdb::Options {
+    let mut family = rocksdb::Options::default();
+    family.set_write_buffer_size((options.rocksdb_bytes() / 8).max(1 << 20));
+    family.set_arena_block_size(64 << 10);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    notes.set_block_based_table_factory(&table);
-    notes
+    family.set_block_based_table_factory(&table);
+    family
 }
 
 /// Options for the bulk column family. Its files are sorted and never overlap, so they need no
 /// compaction.
-pub(crate) fn bulk() -> rocksdb::Options {
+pub(crate) fn bulk_options() -> rocksdb::Options {
     let mut bulk = rocksdb::Options::default();
     bulk.set_disable_auto_compactions(true);
     bulk.set_write_buffer_size(1 << 20);
     bulk.set_arena_block_size(64 << 10);
+
     let mut table = BlockBasedOptions::default();
     table.disable_cache();
     table.set_block_size(BLOCK_BYTES);
@@ -118,13 +128,13 @@ pub(crate) fn bulk() -> rocksdb::Options {
     bulk
 }
 
-/// Options for an iterator that ends before `to` and reads `ahead` bytes ahead.
-pub(crate) fn reading(to: Option<RecordKey>, ahead: usize) -> ReadOptions {
+/// Options for an iterator that ends before `to` and reads `readahead_bytes` bytes ahead.
+pub(crate) fn read_options(to: Option<RecordKey>, readahead_bytes: usize) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(to) = to {
-        options.set_iterate_upper_bound(to.key());
+        options.set_iterate_upper_bound(to.to_bytes());
     }
-    options.set_readahead_size(ahead);
+    options.set_readahead_size(readahead_bytes);
     options.fill_cache(false);
     options
 }

@@ -7,8 +7,10 @@ use crate::{CommitError, Error, OpenError, Outcome, Position, QueueLimits, Recor
 async fn each_queue_gets_only_its_own_records_in_order() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
-    let (mut reads_a, mut reads_b) = (a.reader().unwrap(), b.reader().unwrap());
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
+    let mut reads_a = a.reader().unwrap();
+    let mut reads_b = b.reader().unwrap();
     for n in 0..30 {
         let to: &[_] = match n % 3 {
             0 => &[&a],
@@ -146,10 +148,13 @@ async fn new_reader_redispatches_unacked_records() {
 async fn concurrent_commits_share_syncs_and_are_atomic() {
     let folder = tempfile::tempdir().unwrap();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let mut callers = Vec::new();
     for caller in 0..32 {
-        let (log, a, b) = (log.clone(), a.clone(), b.clone());
+        let log = log.clone();
+        let a = a.clone();
+        let b = b.clone();
         callers.push(tokio::spawn(async move {
             for n in 0..20 {
                 let n = caller * 1000 + n * 2;
@@ -163,7 +168,8 @@ async fn concurrent_commits_share_syncs_and_are_atomic() {
     }
     let stats = log.stats();
     assert_eq!((stats.commits, stats.records), (640, 1280));
-    let (in_a, in_b) = (drain(&a).await, drain(&b).await);
+    let in_a = drain(&a).await;
+    let in_b = drain(&b).await;
     assert_eq!((in_a.len(), in_b.len()), (1280, 640));
     for pair in in_a.chunks(2) {
         assert_eq!(
@@ -194,10 +200,8 @@ async fn concurrent_commits_share_syncs_and_are_atomic() {
 #[tokio::test]
 async fn queue_of_another_wal_is_rejected() {
     let folder = folder();
-    let (one, two) = (
-        open(&folder.path().join("1")),
-        open(&folder.path().join("2")),
-    );
+    let one = open(&folder.path().join("1"));
+    let two = open(&folder.path().join("2"));
     let foreign = queue(&one, "a");
     queue(&two, "a");
     let refused = two.commit(vec![append(&[&foreign], 1, 10)]).await;
@@ -286,7 +290,8 @@ async fn open_is_exclusive_and_close_invalidates_handles() {
 async fn removing_a_queue_frees_space_and_counts_drops() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     log.commit(vec![append(&[&a, &b], 1, 1000), append(&[&a], 2, 1000)])
         .await
         .unwrap();
@@ -322,16 +327,19 @@ async fn removing_a_queue_frees_space_and_counts_drops() {
 async fn peek_returns_pending_records_without_dispatching() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     for n in 0..20 {
         let to: &[_] = if n % 4 == 0 { &[&b] } else { &[&a, &b] };
         log.commit(vec![append(to, n, 1000)]).await.unwrap();
     }
     let mut reader = a.reader().unwrap();
-    let (first, second) = (next(&mut reader).await, next(&mut reader).await);
+    let first = next(&mut reader).await;
+    let second = next(&mut reader).await;
     let all = a.stats().unwrap().bytes;
     assert!(a.ack(second.position, Outcome::Delivered));
-    let (mut seen, mut from) = (Vec::new(), Some(Position::default()));
+    let mut seen = Vec::new();
+    let mut from = Some(Position::default());
     while let Some(position) = from {
         let (records, after) = a.peek(position, 3000).unwrap();
         assert!(records.len() <= 4, "{}", records.len());
@@ -376,7 +384,7 @@ fn directories_with_records_are_private_to_their_owner() {
 
     let folder = folder();
     let _log = open(folder.path());
-    for directory in ["store", "store.outbox", crate::format::segment::FOLDER] {
+    for directory in ["store", "store.outbox", crate::format::segment::DIRECTORY] {
         let metadata = std::fs::metadata(folder.path().join(directory)).unwrap();
         assert_eq!(metadata.permissions().mode() & 0o777, 0o700, "{directory}");
     }

@@ -13,9 +13,11 @@ async fn reader_switches_between_memory_and_disk_without_gaps_or_duplicates() {
     let mut options = options(folder.path());
     options.tail_bytes = 20_000;
     let log = Wal::open(options).unwrap();
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let mut reader = a.reader().unwrap();
-    let (mut written, mut read) = (0, 0);
+    let mut written = 0;
+    let mut read = 0;
     // Lags of 1 to 40 records; the tail holds about 18.
     for lag in [1, 5, 40, 3, 17, 30, 1, 25, 40, 2] {
         for set in 0..lag {
@@ -53,7 +55,8 @@ async fn slow_reader_catches_up_under_load() {
     let a = queue(&log, "a");
     let mut reader = a.reader().unwrap();
     let writer = tokio::spawn({
-        let (log, a) = (log.clone(), a.clone());
+        let log = log.clone();
+        let a = a.clone();
         async move { fill(&log, &[&a], 0..3000, 3000).await }
     });
     for n in 0..3000 {
@@ -78,7 +81,8 @@ async fn slow_reader_catches_up_under_load() {
 async fn dispatched_records_can_be_reread_until_acked() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     fill(&log, &[&a, &b], 0..3, 1000).await;
     fill(&log, &[&a], 3..6, 1000).await;
     let mut reader = a.reader().unwrap();
@@ -88,8 +92,8 @@ async fn dispatched_records_can_be_reread_until_acked() {
     }
     let positions: Vec<_> = entries.iter().map(|entry| entry.position).collect();
     a.ack(positions[1], Outcome::Delivered);
-    let asked = [4, 1, 0, 3].map(|index| positions[index]);
-    let again = a.read_again(&asked).unwrap();
+    let requested = [4, 1, 0, 3].map(|index| positions[index]);
+    let again = a.read_again(&requested).unwrap();
     let expected = [4, 0, 3].map(|index| (positions[index], entries[index].record.clone()));
     assert_eq!(
         again, expected,
@@ -102,7 +106,7 @@ async fn dispatched_records_can_be_reread_until_acked() {
     );
     log.flush();
     assert_eq!(
-        a.read_again(&asked).unwrap(),
+        a.read_again(&requested).unwrap(),
         expected,
         "also from a data file"
     );
@@ -113,7 +117,8 @@ async fn dispatched_records_can_be_reread_until_acked() {
 async fn memory_is_bounded_without_readers() {
     let folder = folder();
     let mut options = options(folder.path());
-    (options.tail_bytes, options.tails_bytes) = (40_000, 60_000);
+    options.tail_bytes = 40_000;
+    options.tails_bytes = 60_000;
     let log = Wal::open(options).unwrap();
     let queues: Vec<_> = (0..4).map(|n| queue(&log, &n.to_string())).collect();
     for n in 0..100 {
@@ -132,7 +137,8 @@ async fn memory_is_bounded_without_readers() {
 async fn dead_destination_retains_only_its_own_data() {
     let folder = folder();
     let log = open(folder.path());
-    let (dead, alive) = (queue(&log, "dead"), queue(&log, "alive"));
+    let dead = queue(&log, "dead");
+    let alive = queue(&log, "alive");
     fill(&log, &[&dead, &alive], 0..10, 10_000).await;
     for round in 1..100 {
         fill(&log, &[&alive], round * 10..round * 10 + 10, 10_000).await;

@@ -30,7 +30,8 @@ async fn full_queue_refuses_the_whole_commit_until_it_has_space() {
     for limits in limits {
         let folder = folder();
         let log = Wal::open(options(folder.path())).unwrap();
-        let (a, b) = (log.queue("a", limits).unwrap(), queue(&log, "b"));
+        let a = log.queue("a", limits).unwrap();
+        let b = queue(&log, "b");
         fill(&log, &[&a], 0..3, 1000).await;
         let commit = vec![append(&[&b], 100, 1000), append(&[&a], 3, 1000)];
         assert_eq!(log.commit(commit.clone()).await, full("a"), "{limits:?}");
@@ -56,7 +57,8 @@ async fn commit_larger_than_the_budget_is_too_large() {
         bytes: Some(5000),
         ..QueueLimits::default()
     };
-    let (a, b) = (log.queue("a", limits).unwrap(), queue(&log, "b"));
+    let a = log.queue("a", limits).unwrap();
+    let b = queue(&log, "b");
     for (append, limit) in [
         (append(&[&a], 1, 6000), 5000),
         (append(&[&b], 1, 60_000), 50_000),
@@ -89,7 +91,8 @@ async fn bytes_waiting_for_the_writer_are_bounded() {
             .map(|n| log.commit(vec![append(&[&a], n, 400_000)]))
             .collect()
     };
-    let (mut done, mut refused) = (0, 0);
+    let mut done = 0;
+    let mut refused = 0;
     for commit in commits {
         match commit.await {
             Ok(()) => done += 1,
@@ -153,7 +156,8 @@ async fn eviction_does_not_count_acked_records_as_lost() {
     let a = log.queue("a", limits).unwrap();
     fill(&log, &[&a], 0..10, 1000).await;
     let mut reader = a.reader().unwrap();
-    let (_first, second) = (next(&mut reader).await, next(&mut reader).await);
+    let _first = next(&mut reader).await;
+    let second = next(&mut reader).await;
     assert!(a.ack(second.position, Outcome::Delivered));
     drop(reader);
     let mut reader = a.reader().unwrap();
@@ -176,10 +180,8 @@ async fn unlimited_handle_bypasses_only_its_own_queue_limit() {
         records: Some(2),
         ..QueueLimits::default()
     };
-    let (a, b) = (
-        log.queue("a", limits).unwrap(),
-        log.queue("b", limits).unwrap(),
-    );
+    let a = log.queue("a", limits).unwrap();
+    let b = log.queue("b", limits).unwrap();
     fill(&log, &[&a], 0..2, 100).await;
     let commit = |a, n| log.commit(vec![append(&[&b], n, 100), append(&[a], n, 100)]);
     let unlimited = a.unlimited();
@@ -203,7 +205,8 @@ async fn eviction_keeps_out_of_order_acks() {
     let a = log.queue("a", limits).unwrap();
     fill(&log, &[&a], 0..10, 1000).await;
     let mut reader = a.reader().unwrap();
-    let (_first, second) = (next(&mut reader).await, next(&mut reader).await);
+    let _first = next(&mut reader).await;
+    let second = next(&mut reader).await;
     assert!(a.ack(second.position, Outcome::Delivered));
     // After a failure the first record must be resent, while the second is acknowledged.
     drop(reader);
@@ -222,9 +225,11 @@ async fn wal_budget_applies_across_queues() {
     for policy in [Policy::Refuse, Policy::DropOldest] {
         let folder = folder();
         let mut options = options(folder.path());
-        (options.budget_bytes, options.policy) = (Some(100_000), policy);
+        options.budget_bytes = Some(100_000);
+        options.policy = policy;
         let log = Wal::open(options).unwrap();
-        let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+        let a = queue(&log, "a");
+        let b = queue(&log, "b");
         fill(&log, &[&a], 0..80, 1000).await;
         fill(&log, &[&b], 80..90, 1000).await;
         let mut refused = 0;
@@ -263,10 +268,8 @@ async fn age_limit_refuses_or_evicts() {
         policy: Policy::DropOldest,
         ..QueueLimits::default()
     };
-    let (a, b) = (
-        log.queue("a", refuses).unwrap(),
-        log.queue("b", drops).unwrap(),
-    );
+    let a = log.queue("a", refuses).unwrap();
+    let b = log.queue("b", drops).unwrap();
     let mut old = append(&[&a, &b], 1, 100);
     old.record.accepted_at = SystemTime::now() - Duration::from_secs(61);
     log.commit(vec![old]).await.unwrap();
@@ -289,7 +292,8 @@ async fn age_limit_refuses_or_evicts() {
 #[tokio::test]
 async fn drop_counts_survive_a_restart_and_a_crash() {
     let folder = folder();
-    let (first, killed) = (folder.path().join("first"), folder.path().join("killed"));
+    let first = folder.path().join("first");
+    let killed = folder.path().join("killed");
     let limits = QueueLimits {
         bytes: Some(100_000),
         age: Some(Duration::from_secs(60)),
@@ -346,10 +350,8 @@ async fn two_queues_can_share_one_budget() {
             policy,
             ..QueueLimits::default()
         };
-        let (a, b) = (
-            log.queue("a", limits).unwrap(),
-            log.queue("b", limits).unwrap(),
-        );
+        let a = log.queue("a", limits).unwrap();
+        let b = log.queue("b", limits).unwrap();
         a.share_budget(&b).unwrap();
         fill(&log, &[&a], 0..15, 100).await;
         fill(&log, &[&b], 15..20, 100).await;

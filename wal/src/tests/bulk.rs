@@ -17,7 +17,8 @@ use crate::{Wal, offline, recovery};
 
 fn with_files(path: &Path) -> Wal {
     let mut options = options(path);
-    (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
+    options.bulk_bytes_min = 10_000;
+    options.behind_bytes = 0;
     Wal::open(options).unwrap()
 }
 
@@ -25,7 +26,8 @@ fn with_files(path: &Path) -> Wal {
 async fn files_and_batches_are_read_as_one_queue() {
     let folder = folder();
     let log = with_files(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let mut reader = a.reader().unwrap();
     for n in 0..60 {
         let size = if n % 3 == 0 { 12_000 } else { 500 };
@@ -89,7 +91,8 @@ async fn bulk_file_without_metadata_is_ignored() {
     for life in 0..2 {
         let log = with_files(folder.path());
         assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
-        let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+        let a = queue(&log, "a");
+        let b = queue(&log, "b");
         fill(&log, &[&a, &b], 10 + life..11 + life, 12_000).await;
         fill(&log, &[&a], 20 + life..21 + life, 12_000).await;
         if life == 1 {
@@ -228,7 +231,8 @@ async fn repair_keeps_bulk_files() {
 #[tokio::test]
 async fn acked_bulk_files_survive_a_corrupt_segment() {
     let folder = folder();
-    let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+    let from = folder.path().join("from");
+    let to = folder.path().join("to");
     let log = with_files(&from);
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..3, 500).await;

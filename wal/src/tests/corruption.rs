@@ -240,7 +240,8 @@ async fn corrupt_data_file_loses_only_the_affected_records() {
 async fn lost_stream_tail_is_counted_while_another_stream_continues() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     fill(&log, &[&a, &b], 0..10, 40_000).await;
     fill(&log, &[&a], 10..11, 40_000).await;
     log.flush();
@@ -331,7 +332,7 @@ async fn newer_format_is_refused_and_unchanged() {
     store
         .write(
             &AtomicWriteBatch {
-                notes,
+                metadata: notes,
                 ..AtomicWriteBatch::default()
             },
             true,
@@ -385,7 +386,7 @@ async fn kill_during_first_start_is_not_corruption() {
     let mut files = files.map(|entry| entry.unwrap().path());
     let manifest = files.find(|file| file.to_string_lossy().contains("MANIFEST"));
     fs::copy(manifest.unwrap(), store.join("MANIFEST-000001")).unwrap();
-    File::create(recovery::mark_path(folder.path())).unwrap();
+    File::create(recovery::high_watermark_path(folder.path())).unwrap();
     let log = open(folder.path());
     assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
     let a = queue(&log, "a");

@@ -23,10 +23,8 @@ fn pooled(log: &Wal, name: &str, pool: Pool, limits: QueueLimits) -> Queue {
 }
 
 fn tenant(log: &Wal, destination: &str, tenant: &str) -> Queue {
-    let (name, pool) = (
-        format!("{destination}/{tenant}"),
-        Pool::Destination(destination.into()),
-    );
+    let name = format!("{destination}/{tenant}");
+    let pool = Pool::Destination(destination.into());
     pooled(log, &name, pool, QueueLimits::default())
 }
 
@@ -83,7 +81,8 @@ async fn dead_destination_with_many_tenants_leaves_space_for_another() {
 #[tokio::test]
 async fn quiet_tenant_is_admitted_after_its_destination_lost_space_to_another() {
     let (_folder, log) = open();
-    let (quiet, other) = (tenant(&log, "loki", "quiet"), tenant(&log, "tempo", "a"));
+    let quiet = tenant(&log, "loki", "quiet");
+    let other = tenant(&log, "tempo", "a");
     saturate(&log, &tenant(&log, "loki", "noisy")).await;
     saturate(&log, &other).await;
     assert_eq!(offer(&log, &quiet, 1000).await, Ok(()));
@@ -107,7 +106,8 @@ async fn staging_queues_together_take_half_of_the_budget() {
 #[tokio::test]
 async fn transfer_to_an_empty_queue_is_admitted_when_the_wal_is_full() {
     let (_folder, log) = open();
-    let (busy, empty) = (tenant(&log, "tempo", "a"), tenant(&log, "tempo", "b"));
+    let busy = tenant(&log, "tempo", "a");
+    let empty = tenant(&log, "tempo", "b");
     offer(&log, &busy, RECORD).await.unwrap();
     saturate(&log, &log.queue("no pool", QueueLimits::default()).unwrap()).await;
     assert_eq!(offer(&log, &empty, RECORD).await, Err(CommitError::LogFull));
@@ -176,7 +176,8 @@ async fn drop_oldest_also_applies_when_the_share_is_used_up() {
 #[tokio::test]
 async fn orphaned_queue_is_evicted_only_when_space_runs_out() {
     let (_folder, log) = open();
-    let (orphan, live) = (tenant(&log, "gone", "a"), tenant(&log, "tempo", "a"));
+    let orphan = tenant(&log, "gone", "a");
+    let live = tenant(&log, "tempo", "a");
     saturate(&log, &orphan).await;
     orphan.set_orphaned(true);
     offer(&log, &live, RECORD).await.unwrap();

@@ -68,7 +68,8 @@ async fn full_disk_refuses_commits_and_recovers() {
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let a = queue(&log, "a");
-    let (mut number, mut acknowledged) = (0, Vec::new());
+    let mut number = 0;
+    let mut acknowledged = Vec::new();
     for _ in 0..3 {
         let mut filler = File::create(small.0.join("filler")).unwrap();
         while filler.write_all(&[0; 1 << 16]).is_ok() {}
@@ -165,11 +166,13 @@ async fn full_disk_with_active_readers_keeps_counts_balanced() {
         return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let [always, up, stop] = [true, false, false].map(|is| Arc::new(AtomicBool::new(is)));
     let steady = tokio::spawn(serve(a.clone(), always, stop.clone()));
     let fickle = tokio::spawn(serve(b.clone(), up.clone(), stop.clone()));
-    let (mut next, mut acknowledged) = (0, Vec::new());
+    let mut next = 0;
+    let mut acknowledged = Vec::new();
     for _ in 0..5 {
         up.store(false, Ordering::Relaxed);
         let mut filler = File::create(small.0.join("filler")).unwrap();
@@ -179,12 +182,13 @@ async fn full_disk_with_active_readers_keeps_counts_balanced() {
         while failed < 5 {
             let mut commits = tokio::task::JoinSet::new();
             for n in next..next + 5 {
-                let (log, append) = (log.clone(), append(&[&a, &b], n, 20_000));
+                let log = log.clone();
+                let append = append(&[&a, &b], n, 20_000);
                 commits.spawn(async move { (n, log.commit(vec![append]).await) });
             }
             next += 5;
-            while let Some(answer) = commits.join_next().await {
-                match answer.unwrap() {
+            while let Some(result) = commits.join_next().await {
+                match result.unwrap() {
                     (n, Ok(())) => acknowledged.push(n),
                     (_, Err(_)) => failed += 1,
                 }
@@ -205,7 +209,8 @@ async fn full_disk_with_active_readers_keeps_counts_balanced() {
     }
     up.store(true, Ordering::Relaxed);
     stop.store(true, Ordering::Relaxed);
-    let (steady, fickle) = (steady.await.unwrap(), fickle.await.unwrap());
+    let steady = steady.await.unwrap();
+    let fickle = fickle.await.unwrap();
     assert!(log.stats().reopened >= 1, "the disk never ran full");
     for (queue, settled) in [(&a, steady), (&b, fickle)] {
         assert!(acknowledged.iter().all(|n| settled.contains_key(n)));
@@ -262,7 +267,7 @@ async fn returned_with(
     records: u64,
     are_delivered: bool,
 ) -> Option<(Wal, Queue, tempfile::TempDir, tempfile::TempDir)> {
-    let (folder, kept) = (folder(), folder());
+    let (folder, backup) = (folder(), folder());
     let small = SmallTmpfs::mount(folder.path())?;
     let path = folder.path().join("log");
     let log = Wal::open(options(&path)).unwrap();
@@ -270,7 +275,7 @@ async fn returned_with(
     for number in 1..=3 {
         log.commit(vec![append(&[&a], number, 1000)]).await.unwrap();
         if number == records {
-            copy(&path, &kept.path().join("log"));
+            copy(&path, &backup.path().join("log"));
         }
     }
     if are_delivered {
@@ -282,16 +287,16 @@ async fn returned_with(
     assert!(refused.is_err_and(|error| error.is_retryable()));
     drop(small);
     std::mem::forget(SmallTmpfs::mount(folder.path())?);
-    copy(&kept.path().join("log"), &folder.path().join("new"));
+    copy(&backup.path().join("log"), &folder.path().join("new"));
     fs::rename(folder.path().join("new"), &path).unwrap();
-    Some((log, a, folder, kept))
+    Some((log, a, folder, backup))
 }
 
 #[tokio::test]
 async fn disk_that_lost_only_the_last_group_is_reused() {
     for are_delivered in [false, true] {
         let returned = returned_with(2, are_delivered).await;
-        let Some((log, a, folder, _kept)) = returned else {
+        let Some((log, a, folder, _backup)) = returned else {
             return test_skip::skip("cannot mount a small file system");
         };
         let small = SmallTmpfs(folder.path());
@@ -319,11 +324,12 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
 
 #[tokio::test]
 async fn sequences_of_a_failed_group_are_not_reported_missing() {
-    let (folder, kept) = (folder(), folder());
+    let (folder, backup) = (folder(), folder());
     let Some(_small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };
-    let (path, killed) = (folder.path().join("log"), kept.path().join("log"));
+    let path = folder.path().join("log");
+    let killed = backup.path().join("log");
     let log = open(&path);
     let a = queue(&log, "a");
     fill(&log, &[&a], 1..2, 1000).await;
@@ -348,10 +354,10 @@ async fn sequences_of_a_failed_group_are_not_reported_missing() {
     let entry = next(&mut reader).await;
     nothing(&mut reader).await;
     a.ack(entry.position, Outcome::Delivered);
-    let mark = fs::read(recovery::mark_path(&path)).unwrap();
+    let mark = fs::read(recovery::high_watermark_path(&path)).unwrap();
     log.close();
     copy(&path, &killed);
-    fs::write(recovery::mark_path(&killed), mark).unwrap();
+    fs::write(recovery::high_watermark_path(&killed), mark).unwrap();
     for path in [killed, path] {
         assert!(offline::check(&path).unwrap().is_sound());
         let log = open(&path);
@@ -364,7 +370,7 @@ async fn sequences_of_a_failed_group_are_not_reported_missing() {
 
 #[tokio::test]
 async fn disk_that_lost_more_than_one_group_is_rejected() {
-    let Some((log, a, folder, _kept)) = returned_with(1, false).await else {
+    let Some((log, a, folder, _backup)) = returned_with(1, false).await else {
         return test_skip::skip("cannot mount a small file system");
     };
     let small = SmallTmpfs(folder.path());
@@ -400,7 +406,8 @@ async fn queue_is_restored_after_a_failed_removal() {
         return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     for n in 0..10 {
         log.commit(vec![append(&[&a, &b], n, 5000)]).await.unwrap();
     }
@@ -431,9 +438,11 @@ async fn overflow(log: &Wal, queue: &Queue, number: u64) -> Result<(), CommitErr
 #[tokio::test]
 async fn failed_removal_does_not_delete_the_queues_files() {
     let folder = folder();
-    let (segments, away) = (folder.path().join("segments"), folder.path().join("away"));
+    let segments = folder.path().join("segments");
+    let away = folder.path().join("away");
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     fill(&log, &[&a], 0..1, 1000).await;
     // The fourth segment starts a checkpoint, whose failure surfaces in the next write.
     fs::rename(&segments, &away).unwrap();
@@ -454,17 +463,17 @@ async fn failed_removal_does_not_delete_the_queues_files() {
 #[tokio::test]
 async fn queue_lost_by_the_disk_keeps_later_records() {
     let folder = folder();
-    let [path, kept, gone] = ["log", "kept", "gone"].map(|name| folder.path().join(name));
+    let [path, backup, gone] = ["log", "kept", "gone"].map(|name| folder.path().join(name));
     let log = open(&path);
     let a = queue(&log, "a");
     for number in 0..2 {
         overflow(&log, &a, number).await.unwrap();
     }
-    copy(&path, &kept);
+    copy(&path, &backup);
     fs::rename(&path, gone).unwrap();
     let b = queue(&log, "b");
     overflow(&log, &a, 2).await.unwrap_err();
-    fs::rename(kept, &path).unwrap();
+    fs::rename(backup, &path).unwrap();
     resume(&log, &b, 3).await;
     log.close();
     let log = open(&path);

@@ -15,7 +15,8 @@ const OURS: u64 = 60;
 
 fn with_files(path: &Path) -> Wal {
     let mut options = options(path);
-    (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
+    options.bulk_bytes_min = 10_000;
+    options.behind_bytes = 0;
     Wal::open(options).unwrap()
 }
 
@@ -24,7 +25,8 @@ fn with_files(path: &Path) -> Wal {
 async fn filled(path: &Path, first: u64) {
     let folder = folder();
     let log = with_files(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let mut reader = a.reader().unwrap();
     for n in first..first + OURS {
         let size = if n % 5 == 0 { 12_000 } else { 300 };
@@ -69,9 +71,11 @@ fn files(path: &Path) -> Vec<PathBuf> {
 /// Opens a corrupted WAL and checks its guarantees. Returns the number of lost records.
 async fn live_on(path: &Path, what: &str) -> usize {
     let log = Wal::open(options(path)).unwrap_or_else(|error| panic!("{what}: {error}"));
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     // `drain` verifies the contents of each record.
-    let (in_a, in_b) = (drain(&a).await, drain(&b).await);
+    let in_a = drain(&a).await;
+    let in_b = drain(&b).await;
     let mut found: Vec<u64> = in_a.iter().chain(&in_b).copied().collect();
     let known = |number: &u64| *number < OURS;
     assert!(
@@ -113,7 +117,8 @@ async fn live_on(path: &Path, what: &str) -> usize {
 #[tokio::test]
 async fn wal_survives_corruption_of_any_file() {
     let folder = folder();
-    let (base, other) = (folder.path().join("base"), folder.path().join("other"));
+    let base = folder.path().join("base");
+    let other = folder.path().join("other");
     filled(&base, 0).await;
     filled(&other, 1000).await;
     let names = files(&base);
@@ -234,7 +239,8 @@ async fn bit_flip_in_any_file_is_never_delivered() {
     let base = folder.path().join("base");
     filled(&base, 0).await;
     let names = files(&base);
-    let (flips, mut seed) = (setting("WAL_HARM_FLIPS", 60), setting("WAL_HARM_SEED", 1));
+    let flips = setting("WAL_HARM_FLIPS", 60);
+    let mut seed = setting("WAL_HARM_SEED", 1);
     println!("{flips} flips from seed {seed}");
     let mut random = move || {
         seed = seed

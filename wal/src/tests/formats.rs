@@ -44,7 +44,7 @@ async fn format_1_opens_and_continues() {
             assert!(a.stats().unwrap().balances());
         }
         // The first version checks only this entry.
-        let notes = log.shared().store().unwrap().notes().unwrap();
+        let notes = log.shared().store().unwrap().read_metadata().unwrap();
         assert!(notes.contains(&(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())));
         log.close();
         let format = fs::read_to_string(folder.path().join("format")).unwrap();

@@ -30,11 +30,14 @@ fn victim() {
         .build()
         .unwrap();
     let mut options = options(Path::new(&path));
-    (options.tail_bytes, options.memtable_bytes) = (100_000, 2 << 20);
-    (options.bulk_bytes_min, options.behind_bytes) = (100_000, 1 << 20);
+    options.tail_bytes = 100_000;
+    options.memtable_bytes = 2 << 20;
+    options.bulk_bytes_min = 100_000;
+    options.behind_bytes = 1 << 20;
     let log = Wal::open(options).unwrap();
     assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let start = a.stats().unwrap().accepted + 1_000_000_000 * u64::from(std::process::id());
     runtime.spawn({
         let a = a.clone();
@@ -48,7 +51,9 @@ fn victim() {
         }
     });
     for caller in 0..4 {
-        let (log, a, b) = (log.clone(), a.clone(), b.clone());
+        let log = log.clone();
+        let a = a.clone();
+        let b = b.clone();
         runtime.spawn(async move {
             for n in (start + caller..).step_by(4) {
                 let size = (n % 90) as usize * 1000;
@@ -66,7 +71,7 @@ fn victim() {
 /// A running child process and its output.
 pub(super) struct ChildProcess {
     child: Child,
-    said: Arc<Mutex<KillCounts>>,
+    reported: Arc<Mutex<KillCounts>>,
     listener: Option<JoinHandle<()>>,
 }
 
@@ -86,19 +91,19 @@ impl ChildProcess {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let said: Arc<Mutex<KillCounts>> = Arc::default();
+        let reported: Arc<Mutex<KillCounts>> = Arc::default();
         let listener = std::thread::spawn({
-            let said = said.clone();
+            let reported = reported.clone();
             move || {
                 lines
                     .map_while(Result::ok)
-                    .for_each(|line| said.lock().unwrap().record_line(&line))
+                    .for_each(|line| reported.lock().unwrap().record_line(&line))
             }
         });
         let listener = Some(listener);
         Self {
             child,
-            said,
+            reported,
             listener,
         }
     }
@@ -109,7 +114,7 @@ impl ChildProcess {
 
     /// The commits acknowledged so far.
     pub(super) fn acknowledged(&self) -> Vec<u64> {
-        self.said.lock().unwrap().acknowledged.clone()
+        self.reported.lock().unwrap().acknowledged.clone()
     }
 
     /// Waits up to half a minute for the number of commits that [`KillCounts::check`] requires.
@@ -127,7 +132,7 @@ impl ChildProcess {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.listener.take().unwrap().join().unwrap();
-        std::mem::take(&mut self.said.lock().unwrap())
+        std::mem::take(&mut self.reported.lock().unwrap())
     }
 }
 
@@ -166,9 +171,11 @@ impl KillCounts {
             "{:?}",
             log.recovery()
         );
-        let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+        let a = queue(&log, "a");
+        let b = queue(&log, "b");
         assert!(a.stats().unwrap().balances() && b.stats().unwrap().balances());
-        let (in_a, in_b) = (drain(&a).await, drain(&b).await);
+        let in_a = drain(&a).await;
+        let in_b = drain(&b).await;
         for number in &self.acknowledged {
             assert!(
                 in_b.contains(number),
@@ -188,7 +195,7 @@ impl KillCounts {
 #[tokio::test]
 async fn kill_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
-    let mut tally = KillCounts::default();
+    let mut totals = KillCounts::default();
     for life in 0..6u64 {
         let mut victim = ChildProcess::start(folder.path());
         std::thread::sleep(Duration::from_millis(150 + 90 * life));
@@ -197,7 +204,7 @@ async fn kill_loses_no_acknowledged_commit() {
         }
         assert!(victim.is_running(), "the child exited early");
         let life = victim.kill();
-        tally.add(life.acknowledged.clone(), life);
+        totals.add(life.acknowledged.clone(), life);
     }
-    tally.check(folder.path()).await;
+    totals.check(folder.path()).await;
 }

@@ -8,7 +8,8 @@ async fn acked_records_leave_the_memtables_before_they_are_full() {
     let mut options = options(folder.path());
     options.memtable_bytes = 64 << 20;
     let log = Wal::open(options.clone()).unwrap();
-    let (quick, away) = (queue(&log, "quick"), queue(&log, "away"));
+    let quick = queue(&log, "quick");
+    let away = queue(&log, "away");
     fill(&log, &[&away], 0..3, 100).await;
     fill(&log, &[&quick], 3..4, 3 << 20).await;
     assert!(log.stats().memtable_bytes > 3 << 20);

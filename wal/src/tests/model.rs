@@ -61,7 +61,7 @@ fn step() -> impl Strategy<Value = ModelStep> {
         1 => Just(ModelStep::Flush),
         1 => Just(ModelStep::Restart),
         1 => Just(ModelStep::Kill),
-        1 => (0.0..1.0, torn()).prop_map(|(kept, torn)| ModelStep::PowerCut(kept, torn)),
+        1 => (0.0..1.0, torn()).prop_map(|(fraction, torn)| ModelStep::PowerCut(fraction, torn)),
     ]
 }
 
@@ -122,7 +122,8 @@ impl ModelHistory {
 
     fn start(&mut self) {
         let mut options = options(&self.path());
-        (options.bulk_bytes_min, options.behind_bytes) = (15_000, 60_000);
+        options.bulk_bytes_min = 15_000;
+        options.behind_bytes = 60_000;
         // Segments fill up after a few steps.
         options.memtable_bytes = 128 << 10;
         let log = Wal::open(options).unwrap();
@@ -136,7 +137,8 @@ impl ModelHistory {
             .map(|queue| queue.reader().ok())
             .collect();
         for expected in &mut self.expected {
-            (expected.open, expected.last) = (Vec::new(), None);
+            expected.open = Vec::new();
+            expected.last = None;
         }
         self.log = Some(log);
         // Opening syncs the high watermark.
@@ -159,15 +161,15 @@ impl ModelHistory {
         let old = self.path();
         self.lives += 1;
         copy(&old, &self.path());
-        if let Some((kept, torn)) = power {
-            self.cut_power(kept, torn);
+        if let Some((fraction, torn)) = power {
+            self.cut_power(fraction, torn);
         }
         self.stop();
         fs::remove_dir_all(old).unwrap();
         self.start();
     }
 
-    fn cut_power(&self, kept: f64, torn: TornWrite) {
+    fn cut_power(&self, fraction: f64, torn: TornWrite) {
         // Full segments and frames with trims are synced.
         let frames = frames(&self.path());
         let unsynced = frames.iter().rev().take_while(|spot| {
@@ -176,10 +178,10 @@ impl ModelHistory {
         });
         let unsynced: Vec<_> = unsynced.collect();
         // Frames after the torn one may have reached the disk first.
-        if let Some(spot) = unsynced.get((unsynced.len() as f64 * kept) as usize) {
+        if let Some(spot) = unsynced.get((unsynced.len() as f64 * fraction) as usize) {
             let file = File::options().write(true).open(&spot.file).unwrap();
             match torn {
-                TornWrite::Cut => file.set_len(spot.at + (kept * 100.0) as u64).unwrap(),
+                TornWrite::Cut => file.set_len(spot.at + (fraction * 100.0) as u64).unwrap(),
                 TornWrite::Zeros => file.write_all_at(&[0; 512], spot.at).unwrap(),
                 TornWrite::Old => file.write_all_at(&[0x5a; 512], spot.at).unwrap(),
             }
@@ -189,15 +191,18 @@ impl ModelHistory {
             // The files are synced independently: with a small fraction all are stale, with a large
             // one only some.
             match bytes {
-                Some(bytes) if kept < 0.7 || *name == "notes" => fs::write(file, bytes).unwrap(),
-                None if kept < 0.3 && *name != "mark" => drop(fs::remove_file(file)),
+                Some(bytes) if fraction < 0.7 || *name == "notes" => {
+                    fs::write(file, bytes).unwrap()
+                }
+                None if fraction < 0.3 && *name != "mark" => drop(fs::remove_file(file)),
                 _ => {}
             }
         }
     }
 
     fn stop(&mut self) {
-        (self.queues, self.readers) = (Vec::new(), Vec::new());
+        self.queues = Vec::new();
+        self.readers = Vec::new();
         self.log.take().unwrap().close();
     }
 
@@ -221,7 +226,7 @@ impl ModelHistory {
                 self.start();
             }
             ModelStep::Kill => self.crash(None),
-            ModelStep::PowerCut(kept, torn) => self.crash(Some((kept, torn))),
+            ModelStep::PowerCut(fraction, torn) => self.crash(Some((fraction, torn))),
         }
         self.check();
     }

@@ -12,7 +12,8 @@ use crate::{OpenError, Outcome};
 /// Creates a closed WAL with two queues, one of them half consumed.
 async fn closed(path: &Path) {
     let log = open(path);
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     log.tally("taken").unwrap().add(7);
     for n in 0..20 {
         let to: &[_] = if n % 2 == 0 { &[&a, &b] } else { &[&a] };
@@ -172,7 +173,8 @@ async fn check_locates_corruption_and_counts_losses() {
 async fn killed(path: &Path) -> Vec<u64> {
     let folder = folder();
     let log = open(folder.path());
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let mut lengths = Vec::new();
     for n in 0..40 {
         let to: &[_] = if n < 30 { &[&a, &b] } else { &[&b] };
@@ -227,7 +229,8 @@ async fn repair_restores_intact_records_after_a_corruption() {
     assert!(offline::check(&path).unwrap().is_sound());
 
     let log = open(&path);
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     let first = 40 - repaired.salvaged.records;
     let of_a: Vec<u64> = (0..10).chain([100]).chain(first..30).collect();
     let of_b: Vec<u64> = (0..10).chain(first..40).collect();
@@ -313,7 +316,8 @@ async fn repeated_adoption_copies_each_record_once() {
 #[tokio::test]
 async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
     let folder = folder();
-    let (here, there) = (folder.path().join("here"), folder.path().join("there"));
+    let here = folder.path().join("here");
+    let there = folder.path().join("there");
     for (path, numbers) in [(&here, [1, 4, 5]), (&there, [0, 2, 3])] {
         let log = open(path);
         let queues = [&queue(&log, "ordered"), &queue(&log, "other")];
@@ -329,10 +333,12 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
     assert_eq!(adopted.unwrap().taken.records, 3);
 
     let log = open(&here);
-    let (ordered, other) = (queue(&log, "ordered"), queue(&log, "other"));
+    let ordered = queue(&log, "ordered");
+    let other = queue(&log, "other");
     assert_eq!(drain(&ordered).await, [0, 1, 2, 3, 4, 5]);
     assert_eq!(drain(&other).await, [1, 4, 5, 0, 2, 3]);
-    let (ordered, other) = (ordered.stats().unwrap(), other.stats().unwrap());
+    let ordered = ordered.stats().unwrap();
+    let other = other.stats().unwrap();
     assert_eq!(
         (ordered.accepted, ordered.delivered),
         (other.accepted, other.accepted)
@@ -343,7 +349,8 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
 #[tokio::test]
 async fn adoption_refuses_a_wal_in_use() {
     let folder = folder();
-    let (here, there) = (folder.path().join("here"), folder.path().join("there"));
+    let here = folder.path().join("here");
+    let there = folder.path().join("there");
     let nowhere = offline::adopt(&here, &there).unwrap_err();
     assert!(matches!(nowhere, OfflineError::NoLog { .. }), "{nowhere}");
     closed(&there).await;

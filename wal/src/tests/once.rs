@@ -20,7 +20,8 @@ async fn once(log: &Wal, queue: &crate::Queue, key: u128, number: u64) -> Commit
 async fn duplicate_is_recognised_after_a_restart_and_a_kill() {
     let folder = folder();
     let log = open(folder.path());
-    let (a, taken) = (queue(&log, "a"), log.tally("taken").unwrap());
+    let a = queue(&log, "a");
+    let taken = log.tally("taken").unwrap();
     for round in 0..2 {
         for n in 0..5 {
             let appends = vec![append(&[&a], n, 100)];

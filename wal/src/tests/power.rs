@@ -29,12 +29,13 @@ fn run(program: &str, arguments: &[&Path]) -> bool {
 
 impl LoopDevice {
     fn new(folder: &Path) -> Option<Self> {
-        let (image, mount) = (folder.join("image"), folder.join("mount"));
+        let image = folder.join("image");
+        let mount = folder.join("mount");
         File::create(&image).unwrap().set_len(1 << 30).unwrap();
         fs::create_dir(&mount).unwrap();
         let device = Self { image, mount };
-        let made = run("mkfs.ext4", &[Path::new("-q"), &device.image]);
-        (made && run("perl", &[Path::new("-e1")]) && device.mount()).then_some(device)
+        let is_formatted = run("mkfs.ext4", &[Path::new("-q"), &device.image]);
+        (is_formatted && run("perl", &[Path::new("-e1")]) && device.mount()).then_some(device)
     }
 
     fn mount(&self) -> bool {
@@ -84,9 +85,10 @@ async fn power_cut_loses_no_acknowledged_commit() {
         return test_skip::skip("cannot mount a loop device");
     };
     let log = device.mount.join("log");
-    let (cuts, mut seed) = (setting("WAL_POWER_CUTS", 3), setting("WAL_POWER_SEED", 1));
+    let cuts = setting("WAL_POWER_CUTS", 3);
+    let mut seed = setting("WAL_POWER_SEED", 1);
     println!("{cuts} power cuts from seed {seed}");
-    let mut tally = KillCounts::default();
+    let mut totals = KillCounts::default();
     for cut in 0..cuts {
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -103,7 +105,7 @@ async fn power_cut_loses_no_acknowledged_commit() {
         // the shutdown.
         let acknowledged = victim.acknowledged();
         LoopDevice::cut_power(&unsynced);
-        tally.add(acknowledged, victim.kill());
+        totals.add(acknowledged, victim.kill());
         device.umount();
         assert!(device.mount(), "failed to remount the file system");
         assert!(
@@ -111,5 +113,5 @@ async fn power_cut_loses_no_acknowledged_commit() {
             "the power was not cut"
         );
     }
-    tally.check(&log).await;
+    totals.check(&log).await;
 }

@@ -125,10 +125,12 @@ async fn lagging_reader_gets_each_record_once_during_checkpoints() {
     for bulk_bytes_min in [100_000, u64::MAX] {
         let folder = folder();
         let mut options = options(folder.path());
-        (options.tail_bytes, options.bulk_bytes_min) = (0, bulk_bytes_min);
+        options.tail_bytes = 0;
+        options.bulk_bytes_min = bulk_bytes_min;
         options.behind_bytes = 5 << 20;
         let log = Wal::open(options).unwrap();
-        let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+        let a = queue(&log, "a");
+        let b = queue(&log, "b");
         let mut reader = a.reader().unwrap();
         let write = async {
             for n in 0..600 {
@@ -158,9 +160,11 @@ async fn lagging_reader_gets_each_record_once_during_checkpoints() {
 async fn buffer_is_read_in_chunks_without_gaps() {
     let folder = folder();
     let mut options = options(folder.path());
-    (options.tail_bytes, options.memtable_bytes) = (0, 64 << 20);
+    options.tail_bytes = 0;
+    options.memtable_bytes = 64 << 20;
     let log = Wal::open(options).unwrap();
-    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    let a = queue(&log, "a");
+    let b = queue(&log, "b");
     // Exceed a chunk's record limit, then its byte limit, then add a record of another stream.
     let appends = (0..9000).map(|n| append(&[&a], n, 8)).collect();
     log.commit(appends).await.unwrap();
@@ -185,7 +189,8 @@ async fn space_of_an_oversized_commit_is_reclaimed() {
 #[tokio::test]
 async fn torn_group_is_discarded_whole_and_is_not_corruption() {
     let folder = folder();
-    let (base, before) = (folder.path().join("base"), folder.path().join("before"));
+    let base = folder.path().join("base");
+    let before = folder.path().join("before");
     let log = open(&folder.path().join("running"));
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..3, 200).await;
@@ -194,7 +199,11 @@ async fn torn_group_is_discarded_whole_and_is_not_corruption() {
     log.commit(appends).await.unwrap();
     copy(&folder.path().join("running"), &base);
     // The group was never acknowledged.
-    fs::copy(recovery::mark_path(&before), recovery::mark_path(&base)).unwrap();
+    fs::copy(
+        recovery::high_watermark_path(&before),
+        recovery::high_watermark_path(&base),
+    )
+    .unwrap();
     let last = groups(&base).pop().unwrap();
     let end = last.records[1].0 + last.records[1].1;
     for cut in (last.at..end).step_by(197).chain([end - 1, end]) {
@@ -255,8 +264,8 @@ async fn bit_flip_loses_its_record_or_in_a_frame_index_its_group() {
                 named.sequences,
                 Some((lost[0] + 1, lost[lost.len() - 1] + 1))
             );
-            let kept = log.recovery().quarantined.as_ref().unwrap();
-            assert!(kept.join(file.file_name().unwrap()).exists());
+            let quarantine = log.recovery().quarantined.as_ref().unwrap();
+            assert!(quarantine.join(file.file_name().unwrap()).exists());
             let rest: Vec<u64> = (0..20).filter(|n| !lost.contains(n)).collect();
             // The first group defines its stream, and the metadata backup may not exist yet.
             match log.find_queue("recovered") {
@@ -298,8 +307,8 @@ async fn records_of_an_unknown_queue_are_kept() {
     let folder = folder();
     let path = folder.path().join("log");
     killed(&path).await;
-    let made = frames(&path).remove(0);
-    flip(&made.file, made.at + 60);
+    let creation_frame = frames(&path).remove(0);
+    flip(&creation_frame.file, creation_frame.at + 60);
     let _ = fs::remove_file(path.join("notes"));
     let log = open(&path);
     let recovered = log.find_queue("recovered").unwrap();
@@ -309,7 +318,8 @@ async fn records_of_an_unknown_queue_are_kept() {
 #[tokio::test]
 async fn sequences_stay_above_a_cursor_whose_group_was_lost() {
     let folder = folder();
-    let (path, before) = (folder.path().join("log"), folder.path().join("before"));
+    let path = folder.path().join("log");
+    let before = folder.path().join("before");
     let log = open(&path);
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..1, 200).await;
@@ -318,7 +328,11 @@ async fn sequences_stay_above_a_cursor_whose_group_was_lost() {
     assert_eq!(drain(&a).await, [0, 1]);
     log.close();
     // A power cut has left a stale high watermark, which does not reveal the loss.
-    fs::copy(recovery::mark_path(&before), recovery::mark_path(&path)).unwrap();
+    fs::copy(
+        recovery::high_watermark_path(&before),
+        recovery::high_watermark_path(&path),
+    )
+    .unwrap();
     let last = groups(&path).pop().unwrap();
     flip(&last.file, last.at + 70);
     let log = open(&path);
@@ -397,7 +411,7 @@ async fn frame_forged_in_a_payload_is_ignored() {
     log.close();
     let last = frames(folder.path()).pop().unwrap();
     let forged = AtomicWriteBatch {
-        forgotten: vec![MetadataKey::Queue(1)],
+        deleted_keys: vec![MetadataKey::Queue(1)],
         ..AtomicWriteBatch::default()
     };
     let header = FrameHeader {
@@ -406,7 +420,8 @@ async fn frame_forged_in_a_payload_is_ignored() {
         sequences: 0..0,
     };
     // Place it as stale data after the last frame of a reused file. Only the salt is wrong.
-    let (layout, mut staging) = (FrameLayout::new(&forged), Vec::new());
+    let layout = FrameLayout::new(&forged);
+    let mut staging = Vec::new();
     let block = &layout.slices(1, &header, &mut staging)[0][..BLOCK];
     writable(&last.file)
         .write_all_at(block, last.at + last.length)
@@ -427,7 +442,7 @@ async fn frame_after_a_torn_frame_is_never_replayed() {
     let name = segment::list(&path).unwrap()[0];
     let at = last.at + last.length + BLOCK as u64;
     let changes = AtomicWriteBatch {
-        forgotten: vec![MetadataKey::Queue(1)],
+        deleted_keys: vec![MetadataKey::Queue(1)],
         ..AtomicWriteBatch::default()
     };
     let header = FrameHeader {
@@ -456,14 +471,15 @@ async fn stale_record_does_not_complete_a_later_torn_group() {
         let running = path.with_extension("running");
         copy(&base, &running);
         let log = open(&running);
-        let mark = fs::read(recovery::mark_path(&running)).unwrap();
+        let mark = fs::read(recovery::high_watermark_path(&running)).unwrap();
         fill(&log, &[&queue(&log, "a")], number..number + 1, 3000).await;
         copy(&running, path);
         // The group was never acknowledged.
-        fs::write(recovery::mark_path(path), mark).unwrap();
+        fs::write(recovery::high_watermark_path(path), mark).unwrap();
         groups(path).pop().unwrap()
     };
-    let (old, new) = (torn(&first, 21).await, torn(&second, 28).await);
+    let old = torn(&first, 21).await;
+    let new = torn(&second, 28).await;
     assert_eq!(old.records, new.records);
     let (at, length) = old.records[0];
     let record = &fs::read(old.file).unwrap()[at as usize..][..length as usize];
@@ -484,7 +500,7 @@ async fn sequences_stay_above_a_cursor_ahead_of_the_clock() {
         ..QueueProgress::default()
     };
     let changes = AtomicWriteBatch {
-        notes: vec![(MetadataKey::Progress(1), progress.encode())],
+        metadata: vec![(MetadataKey::Progress(1), progress.encode())],
         ..AtomicWriteBatch::default()
     };
     let last = frames(folder.path()).pop().unwrap();

@@ -6,7 +6,8 @@ use super::*;
 async fn counters_are_committed_and_survive_a_restart() {
     let folder = folder();
     let log = open(folder.path());
-    let (taken, refused) = (log.tally("taken").unwrap(), log.tally("refused").unwrap());
+    let taken = log.tally("taken").unwrap();
+    let refused = log.tally("refused").unwrap();
     let a = queue(&log, "a");
     let counts = vec![(taken.clone(), 3)];
     log.commit_counting(vec![append(&[&a], 1, 100)], counts)
@@ -19,7 +20,7 @@ async fn counters_are_committed_and_survive_a_restart() {
     let mut counts: Vec<_> = log
         .tallies()
         .iter()
-        .map(|tally| (tally.name().to_owned(), tally.get()))
+        .map(|counter| (counter.name().to_owned(), counter.get()))
         .collect();
     counts.sort();
     assert_eq!(counts, [("refused".to_owned(), 2), ("taken".to_owned(), 3)]);
@@ -32,7 +33,8 @@ async fn counters_are_committed_and_survive_a_restart() {
 async fn counter_matches_committed_records_after_a_kill() {
     let folder = folder();
     let log = open(folder.path());
-    let (taken, a) = (log.tally("taken").unwrap(), queue(&log, "a"));
+    let taken = log.tally("taken").unwrap();
+    let a = queue(&log, "a");
     for number in 0..20 {
         log.commit_counting(vec![append(&[&a], number, 10)], vec![(taken.clone(), 1)])
             .await
