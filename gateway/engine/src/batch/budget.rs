@@ -104,13 +104,18 @@ impl MemoryBudget {
             })
     }
 
-    /// Charges `bytes` to a tenant, for a request that already holds `own` bytes.
-    fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), BudgetExhausted> {
+    /// Charges `bytes` to a tenant, for a request that already holds `request_bytes` bytes.
+    fn charge_tenant(
+        &self,
+        tenant: &Tenant,
+        request_bytes: u64,
+        bytes: u64,
+    ) -> Result<(), BudgetExhausted> {
         let mut tenants = self.tenants();
         let held = tenants.get(tenant).copied().unwrap_or_default();
         // A tenant's only request is exempt, so that every request that fits the budget can
         // succeed.
-        if held > own {
+        if held > request_bytes {
             let free = self.limit().saturating_sub(self.used());
             // The largest n for which held + n <= share * (free - n).
             let allowed_at =
@@ -128,6 +133,7 @@ impl MemoryBudget {
                 });
             }
         }
+
         self.charge(bytes)?;
         tenants.insert(tenant.clone(), held + bytes);
         Ok(())

@@ -274,10 +274,12 @@ mod tests {
         for codec in Codec::ALL {
             for length in [0, 1, 100, 65_536, 300_000] {
                 let plain = sample(length);
-                let packed = codec.compress(&plain);
-                let unpacked = codec.decompress(&packed, length as u64);
+                let compressed = codec.compress(&plain);
+                let unpacked = codec.decompress(&compressed, length as u64);
                 assert!(unpacked.as_deref() == Ok(&plain[..]), "{codec} {length}");
-                assert!(length < 65_536 || codec == Codec::Identity || packed.len() < length / 2);
+                assert!(
+                    length < 65_536 || codec == Codec::Identity || compressed.len() < length / 2
+                );
             }
         }
     }
@@ -285,11 +287,11 @@ mod tests {
     #[test]
     fn snappy_blocks_are_joined_without_recompression() {
         let pieces = [sample(70_000), Vec::new(), sample(10), sample(300)];
-        let packed = pieces.each_ref().map(|piece| Codec::Snappy.compress(piece));
-        let joined = Codec::Snappy.join(packed.iter()).unwrap();
+        let compressed = pieces.each_ref().map(|piece| Codec::Snappy.compress(piece));
+        let joined = Codec::Snappy.join(compressed.iter()).unwrap();
         let plain = Codec::Snappy.decompress(&joined, 1 << 20);
         assert!(plain.as_deref() == Ok(&pieces.concat()[..]));
-        assert_eq!(Codec::Gzip.join(packed.iter()), None);
+        assert_eq!(Codec::Gzip.join(compressed.iter()), None);
         let broken = Bytes::from_static(&[0xff; 12]);
         assert_eq!(Codec::Snappy.join([&broken].into_iter()), None);
     }
@@ -298,11 +300,12 @@ mod tests {
     fn levels_are_applied_and_clamped() {
         let plain = sample(100_000);
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Deflate] {
-            let (fast, small) = (codec.compress_at(&plain, 1), codec.compress_at(&plain, 9));
+            let fast = codec.compress_at(&plain, 1);
+            let small = codec.compress_at(&plain, 9);
             assert_ne!(small.len(), fast.len(), "{codec}");
             for level in [i32::MIN, i32::MAX] {
-                let packed = codec.compress_at(&plain, level);
-                let unpacked = codec.decompress(&packed, 100_000);
+                let compressed = codec.compress_at(&plain, level);
+                let unpacked = codec.decompress(&compressed, 100_000);
                 assert!(unpacked.as_deref() == Ok(&plain[..]), "{codec} {level}");
             }
         }
@@ -312,9 +315,11 @@ mod tests {
     fn limit_is_exact() {
         let plain = sample(200_000);
         for codec in Codec::ALL {
-            let packed = codec.compress(&plain);
-            assert!(codec.decompress(&packed, 200_000).is_ok(), "{codec}");
-            let refused = codec.decompress(&packed, 199_999).map(|plain| plain.len());
+            let compressed = codec.compress(&plain);
+            assert!(codec.decompress(&compressed, 200_000).is_ok(), "{codec}");
+            let refused = codec
+                .decompress(&compressed, 199_999)
+                .map(|plain| plain.len());
             assert_eq!(
                 refused,
                 Err(CodecError::TooLarge { limit: 199_999 }),
@@ -329,12 +334,12 @@ mod tests {
         for codec in compressing() {
             let bomb = codec.compress(&zeros);
             let mut taken = 0;
-            let answer = codec.inflate(&bomb, 8 << 20, &mut |bytes| {
+            let response = codec.inflate(&bomb, 8 << 20, &mut |bytes| {
                 taken += bytes;
                 Ok(())
             });
             assert!(
-                matches!(answer, Err(CodecError::TooLarge { .. })),
+                matches!(response, Err(CodecError::TooLarge { .. })),
                 "{codec}"
             );
             assert!(taken <= (8 << 20) + 1, "{codec} took {taken}");
@@ -345,8 +350,8 @@ mod tests {
     #[test]
     fn high_compression_ratios_are_accepted() {
         for codec in compressing() {
-            let packed = codec.compress_at(&vec![b'x'; 8 << 20], 9);
-            let plain = codec.decompress(&packed, 8 << 20);
+            let compressed = codec.compress_at(&vec![b'x'; 8 << 20], 9);
+            let plain = codec.decompress(&compressed, 8 << 20);
             assert_eq!(plain.map(|plain| plain.len()), Ok(8 << 20), "{codec}");
         }
     }
@@ -364,11 +369,14 @@ mod tests {
             (Codec::Snappy, snappy),
         ] {
             let mut taken = 0;
-            let answer = codec.inflate(&body.into(), 1 << 30, &mut |bytes| {
+            let response = codec.inflate(&body.into(), 1 << 30, &mut |bytes| {
                 taken += bytes;
                 Ok(())
             });
-            assert!(matches!(answer, Err(CodecError::Corrupt { .. })), "{codec}");
+            assert!(
+                matches!(response, Err(CodecError::Corrupt { .. })),
+                "{codec}"
+            );
             assert!(taken <= (1 << 20) + 1, "{codec} took {taken}");
         }
     }
@@ -380,7 +388,8 @@ mod tests {
         let zlib = Codec::Deflate.compress(&plain);
         let raw = zlib.slice(2..zlib.len() - 4);
         let inflate = |body: &Bytes| Codec::Deflate.inflate(body, 1 << 20, &mut |_| Ok(()));
-        let (zlib, raw) = (inflate(&zlib).unwrap(), inflate(&raw).unwrap());
+        let zlib = inflate(&zlib).unwrap();
+        let raw = inflate(&raw).unwrap();
         assert!(zlib.bytes == plain && raw.bytes == plain);
         assert!(zlib.is_usual && !raw.is_usual);
     }
@@ -388,10 +397,10 @@ mod tests {
     #[test]
     fn memory_is_reserved_before_allocation() {
         for codec in compressing() {
-            let packed = codec.compress(&sample(300_000));
+            let compressed = codec.compress(&sample(300_000));
             let none = BudgetExhausted { wanted: 1, free: 0 };
-            let answer = codec.inflate(&packed, 1 << 20, &mut |_| Err(none));
-            assert_eq!(answer.err(), Some(CodecError::Exhausted(none)), "{codec}");
+            let response = codec.inflate(&compressed, 1 << 20, &mut |_| Err(none));
+            assert_eq!(response.err(), Some(CodecError::Exhausted(none)), "{codec}");
         }
     }
 
@@ -399,38 +408,45 @@ mod tests {
     fn truncated_and_corrupt_bodies_are_rejected() {
         let plain = sample(3_000);
         for codec in compressing() {
-            let packed = codec.compress(&plain);
-            for end in 0..packed.len() {
-                let answer = codec.decompress(&packed.slice(..end), 1 << 20);
-                assert!(answer.as_deref() != Ok(&plain[..]), "{codec} cut at {end}");
+            let compressed = codec.compress(&plain);
+            for end in 0..compressed.len() {
+                let response = codec.decompress(&compressed.slice(..end), 1 << 20);
+                assert!(
+                    response.as_deref() != Ok(&plain[..]),
+                    "{codec} cut at {end}"
+                );
                 let may_be_empty = codec == Codec::SnappyFramed && end <= SNAPPY_STREAM.len();
-                assert!(answer.is_err() || may_be_empty, "{codec} cut at {end}");
+                assert!(response.is_err() || may_be_empty, "{codec} cut at {end}");
             }
-            let mut damaged = packed.to_vec();
+            let mut damaged = compressed.to_vec();
             let middle = damaged.len() / 2;
             damaged[middle] ^= 0x10;
-            let answer = codec.decompress(&damaged.into(), 1 << 20);
-            assert!(answer.as_deref() != Ok(&plain[..]), "{codec}");
+            let response = codec.decompress(&damaged.into(), 1 << 20);
+            assert!(response.as_deref() != Ok(&plain[..]), "{codec}");
         }
     }
 
     #[test]
     fn trailing_bytes_are_rejected() {
         for codec in compressing() {
-            let mut packed = codec.compress(&sample(3_000)).to_vec();
-            packed.extend_from_slice(b"GARBAGE");
-            let answer = codec.decompress(&packed.into(), 1 << 20);
-            assert!(matches!(answer, Err(CodecError::Corrupt { .. })), "{codec}");
+            let mut compressed = codec.compress(&sample(3_000)).to_vec();
+            compressed.extend_from_slice(b"GARBAGE");
+            let response = codec.decompress(&compressed.into(), 1 << 20);
+            assert!(
+                matches!(response, Err(CodecError::Corrupt { .. })),
+                "{codec}"
+            );
         }
     }
 
     #[test]
     fn concatenated_members_are_read_and_flagged() {
-        let (first, second) = (sample(70_000), sample(90_000));
+        let first = sample(70_000);
+        let second = sample(90_000);
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Lz4] {
-            let packed = [codec.compress(&first), codec.compress(&second)].concat();
+            let compressed = [codec.compress(&first), codec.compress(&second)].concat();
             let inflated = codec
-                .inflate(&packed.into(), 1 << 20, &mut |_| Ok(()))
+                .inflate(&compressed.into(), 1 << 20, &mut |_| Ok(()))
                 .unwrap();
             assert!(!inflated.is_usual, "{codec}");
             assert!(
@@ -449,13 +465,13 @@ mod tests {
             Codec::Zstd.decompress(&frame.into(), 1 << 30)
         };
         for exponent in [10, 23, 25, 27] {
-            let answer = frame((exponent - 10) << 3);
-            assert_eq!(answer.as_deref(), Ok(&b"x"[..]), "2^{exponent}");
+            let response = frame((exponent - 10) << 3);
+            assert_eq!(response.as_deref(), Ok(&b"x"[..]), "2^{exponent}");
         }
-        let answer = frame((28 - 10) << 3);
+        let response = frame((28 - 10) << 3);
         assert!(
-            matches!(answer, Err(CodecError::Corrupt { .. })),
-            "{answer:?}"
+            matches!(response, Err(CodecError::Corrupt { .. })),
+            "{response:?}"
         );
     }
 
@@ -491,10 +507,8 @@ mod tests {
         let plain = sample(200_000);
         let mut zlib = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         std::io::Write::write_all(&mut zlib, &plain).unwrap();
-        let (ours, zlib) = (
-            Codec::Gzip.compress(&plain).len(),
-            zlib.finish().unwrap().len(),
-        );
+        let ours = Codec::Gzip.compress(&plain).len();
+        let zlib = zlib.finish().unwrap().len();
         assert!(ours * 100 <= zlib * 115, "{ours} and {zlib} bytes");
     }
 

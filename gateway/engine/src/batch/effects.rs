@@ -52,9 +52,9 @@ impl CommitEffects {
     }
 
     /// Increases a counter.
-    pub fn add(&mut self, counter: &Counter, more: u64) {
-        if more > 0 {
-            self.counts.push((counter.clone(), more));
+    pub fn add(&mut self, counter: &Counter, amount: u64) {
+        if amount > 0 {
+            self.counts.push((counter.clone(), amount));
         }
     }
 
@@ -82,8 +82,8 @@ impl CommitEffects {
 
     /// Applies the counters and actions. Call this once the batch is durable.
     pub fn happen(self) {
-        for (counter, more) in self.counts {
-            counter.inc_by(more);
+        for (counter, amount) in self.counts {
+            counter.inc_by(amount);
         }
         self.actions.into_iter().for_each(|action| action());
     }
@@ -119,11 +119,12 @@ impl<C: Consumer> Consumer for CommitEffectsConsumer<C> {
                 0 => StagedWrites::nothing(),
                 _ => self.consumer.consume(batch).await?,
             };
-            let beside = StagedWrites {
+
+            let extra_writes = StagedWrites {
                 appends: self.appends.clone(),
                 ..StagedWrites::default()
             };
-            staged.merge(beside.with_role(&QueueRole::Backlog));
+            staged.merge(extra_writes.with_role(&QueueRole::Backlog));
             staged.effects.merge(self.effects.clone());
             Ok(staged)
         })

@@ -31,15 +31,15 @@ pub struct Labels {
 
 /// The approximate heap memory of name-value pairs, in bytes.
 pub(super) fn pairs_size(pairs: &[(String, String)]) -> usize {
-    let texts = pairs.iter().map(|(name, value)| name.len() + value.len());
-    size_of_val(pairs) + texts.sum::<usize>()
+    let lengths = pairs.iter().map(|(name, value)| name.len() + value.len());
+    size_of_val(pairs) + lengths.sum::<usize>()
 }
 
 impl Labels {
     /// The value of a label.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let at = self.find(name).ok()?;
-        Some(&self.pairs[at].1)
+        let index = self.find(name).ok()?;
+        Some(&self.pairs[index].1)
     }
 
     /// The approximate memory that a copy takes, in bytes.
@@ -49,17 +49,18 @@ impl Labels {
 
     /// Sets a label, replacing any existing value.
     pub fn set(&mut self, name: impl Into<String>, value: impl Into<String>) {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         match self.find(&name) {
-            Ok(at) => self.pairs[at].1 = value,
-            Err(at) => self.pairs.insert(at, (name, value)),
+            Ok(index) => self.pairs[index].1 = value,
+            Err(index) => self.pairs.insert(index, (name, value)),
         }
     }
 
     /// Removes a label.
     pub fn remove(&mut self, name: &str) {
-        if let Ok(at) = self.find(name) {
-            self.pairs.remove(at);
+        if let Ok(index) = self.find(name) {
+            self.pairs.remove(index);
         }
     }
 
@@ -86,7 +87,7 @@ impl Labels {
 
     fn find(&self, name: &str) -> Result<usize, usize> {
         self.pairs
-            .binary_search_by(|(present, _)| present.as_str().cmp(name))
+            .binary_search_by(|(key, _)| key.as_str().cmp(name))
     }
 }
 
@@ -98,6 +99,7 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
             .map(|(name, value)| (name.into(), value.into()));
         let mut pairs: Vec<(String, String)> = pairs.collect();
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
+
         pairs.dedup_by(|later, earlier| {
             let is_same = later.0 == earlier.0;
             if is_same {
@@ -113,8 +115,8 @@ impl fmt::Display for Labels {
     /// Formats the labels as a selector: `{job="a", pod="b"}`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("{")?;
-        for (number, (name, value)) in self.iter().enumerate() {
-            let comma = if number == 0 { "" } else { ", " };
+        for (index, (name, value)) in self.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
             write!(formatter, "{comma}{name}={value:?}")?;
         }
         formatter.write_str("}")

@@ -62,23 +62,27 @@ impl LokiPayload {
     /// Groups entries into streams, in the order in which their labels first appear.
     pub fn gather(lines: impl IntoIterator<Item = (Arc<Labels>, LokiEntry)>) -> Self {
         let mut streams: Vec<LokiStream> = Vec::new();
-        let mut places: HashMap<Arc<Labels>, usize> = HashMap::new();
+        let mut indexes: HashMap<Arc<Labels>, usize> = HashMap::new();
         // Most entries share an `Arc<Labels>`, so the pointer is looked up first. The `Arc` is
         // retained so that its address cannot be reused.
-        let mut known: HashMap<*const Labels, (Arc<Labels>, usize)> = HashMap::new();
+        let mut indexes_by_pointer: HashMap<*const Labels, (Arc<Labels>, usize)> = HashMap::new();
+
         for (labels, entry) in lines {
-            let (_, place) = known.entry(Arc::as_ptr(&labels)).or_insert_with(|| {
-                let place = places.entry(labels.clone()).or_insert_with(|| {
-                    streams.push(LokiStream {
-                        labels: Labels::clone(&labels),
-                        entries: Vec::new(),
+            let (_, index) = indexes_by_pointer
+                .entry(Arc::as_ptr(&labels))
+                .or_insert_with(|| {
+                    let index = indexes.entry(labels.clone()).or_insert_with(|| {
+                        streams.push(LokiStream {
+                            labels: Labels::clone(&labels),
+                            entries: Vec::new(),
+                        });
+                        streams.len() - 1
                     });
-                    streams.len() - 1
+                    (labels.clone(), *index)
                 });
-                (labels.clone(), *place)
-            });
-            streams[*place].entries.push(entry);
+            streams[*index].entries.push(entry);
         }
+
         Self::new(streams)
     }
 

@@ -90,6 +90,7 @@ impl OtlpPayload {
         else {
             return self.frame.clone();
         };
+
         let plain = self.frame.bytes.clone();
         let is_merged = is_batched || plain.len() < UNMERGED_SHARD_BYTES_MIN;
         let codec = if is_merged { Codec::Zstd } else { codec };
@@ -100,6 +101,7 @@ impl OtlpPayload {
                 plain_length: plain.len() as u64,
             })
         };
+
         // Boxed to keep the future small for requests that are not shards.
         let compressed = Box::pin(cell.get_or_try_init(compress)).await;
         compressed.unwrap_or(&self.frame).clone()
@@ -140,6 +142,7 @@ impl OtlpPayload {
         if let Some(plain) = self.plain.get() {
             return Ok(plain.clone());
         }
+
         let plain = self
             .frame
             .codec

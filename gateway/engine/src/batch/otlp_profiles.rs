@@ -43,6 +43,7 @@ impl OtlpProfilesPayload {
             Some(memory) => memory,
             None => &mut Unmetered,
         };
+
         let parts = profiles::split(&self.body, meter, |resource| part_of(resource) as u64);
         if let [only] = &parts[..]
             && only.body == self.body
@@ -52,9 +53,11 @@ impl OtlpProfilesPayload {
                 Payload::OtlpProfiles(self.clone()),
             )]);
         }
+
         if let Some(memory) = memory {
             memory.attach(context, parts.iter().map(|part| part.body.len()).sum())?;
         }
+
         let parts = parts.into_iter().map(|part| {
             (
                 part.bucket as usize,

@@ -63,13 +63,14 @@ fn points_of(resource: Resource<'_>, identity: u64) -> impl Iterator<Item = (u64
 /// its series.
 pub(crate) fn identify(resource: Resource<'_>) -> u64 {
     let is_identifying = |attribute: &Attribute<'_>| IDENTIFYING.contains(&attribute.key);
-    let all = resource.attributes();
-    let identifying = all.clone().filter(is_identifying);
-    let has_target_info = (1..all.clone().count()).contains(&identifying.clone().count());
+    let attributes = resource.attributes();
+    let identifying = attributes.clone().filter(is_identifying);
+    let has_target_info = (1..attributes.clone().count()).contains(&identifying.clone().count());
+
     let hash = if resource.attribute(INSTANCE).is_some() {
         hash_attributes(identifying, 0)
     } else {
-        hash_attributes(all, 0)
+        hash_attributes(attributes, 0)
     };
     if has_target_info {
         hash | HAS_TARGET_INFO
@@ -148,12 +149,11 @@ pub(crate) mod tests {
 
     #[test]
     fn points_are_ordered_together_if_the_backend_shares_a_series_between_them() {
-        let (a, b) = (("a", "1"), ("b", "2"));
-        let (shop, cart, pod) = (
-            ("service.name", "shop"),
-            ("service.name", "cart"),
-            (INSTANCE, "p"),
-        );
+        let a = ("a", "1");
+        let b = ("b", "2");
+        let shop = ("service.name", "shop");
+        let cart = ("service.name", "cart");
+        let pod = (INSTANCE, "p");
         let table: [(Point<'_>, Point<'_>, (bool, bool)); 5] = [
             ([&[shop], &[a, b]], [&[shop], &[b, a]], (true, true)),
             ([&[shop], &[a]], [&[shop], &[b]], (false, false)),

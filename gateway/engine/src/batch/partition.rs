@@ -37,6 +37,7 @@ impl Batch {
             }
             _ => 0,
         };
+
         let mut parts = match &self.payload {
             Payload::Otlp(otlp) => otlp.partition(SplitGranularity::Resource, |resource| {
                 let value = Resource::new(resource).attribute(key);
@@ -55,17 +56,18 @@ impl Batch {
             Payload::Prometheus(series) => {
                 series.partition(|labels| part_of(Some(labels.get(key))), |_| 0)
             }
-            Payload::Loki(loki) => group(
+            Payload::Loki(loki) => group_by_part(
                 loki.streams(),
                 |stream| part_of(stream.labels.get(key)),
                 |streams| Payload::Loki(LokiPayload::new(streams)),
             ),
-            Payload::Pyroscope(pyroscope) => group(
+            Payload::Pyroscope(pyroscope) => group_by_part(
                 pyroscope.profiles(),
                 |profile| part_of(profile.labels.get(key)),
                 |profiles| Payload::Pyroscope(PyroscopePayload::new(profiles)),
             ),
         };
+
         if tenants.len() > TENANTS_MAX + 1 {
             let message =
                 format!("{key} names more than {TENANTS_MAX} tenants; send smaller requests");
@@ -75,6 +77,7 @@ impl Batch {
                 message: message.into(),
             });
         }
+
         match &mut parts[..] {
             [] => return Ok(vec![self]),
             // The part omits the dictionary entries of other tenants' empty resources.
@@ -83,6 +86,7 @@ impl Batch {
             [(_, only)] => *only = self.payload,
             _ => {}
         }
+
         let batches = parts.into_iter().map(|(index, payload)| {
             let context = self.context.clone();
             Self { context, payload }.with_tenant(&tenants[index])
@@ -114,7 +118,8 @@ impl OtlpPayload {
         granularity: SplitGranularity,
         mut part_of: impl FnMut(&[u8]) -> usize,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
-        let (signal, body) = (self.signal(), self.bytes());
+        let signal = self.signal();
+        let body = self.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let parts = protos::split(signal, &body, granularity, |piece| part_of(piece) as u64);
         let parts = parts.into_iter().map(|part| {
@@ -146,8 +151,10 @@ impl PrometheusPayload {
                 }
             }
         }
+
         // Remote write 2.0 attaches metadata to series, so each of a family's parts needs a copy.
-        let (mut writer, mut copied) = (SeriesWriter::new(), 0);
+        let mut writer = SeriesWriter::new();
+        let mut copied_bytes = 0;
         for metadata in prometheus::metadata(self.body()) {
             writer.metadata(&metadata);
             let (encoded, count) = writer.take();
@@ -156,12 +163,13 @@ impl PrometheusPayload {
                 let (body, written) = parts.entry(*part).or_default();
                 body.extend_from_slice(&encoded);
                 *written += count;
-                copied += encoded.len();
-                if copied > METADATA_COPIES_BYTES_MAX {
+                copied_bytes += encoded.len();
+                if copied_bytes > METADATA_COPIES_BYTES_MAX {
                     break;
                 }
             }
         }
+
         let parts = parts.into_iter().map(|(part, (body, written))| {
             (part, Payload::Prometheus(Self::new(body.into(), written)))
         });
@@ -169,7 +177,7 @@ impl PrometheusPayload {
     }
 }
 
-fn group<T: Clone>(
+fn group_by_part<T: Clone>(
     items: &[T],
     mut part_of: impl FnMut(&T) -> usize,
     payload: fn(Vec<T>) -> Payload,

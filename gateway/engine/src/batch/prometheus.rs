@@ -12,7 +12,7 @@ pub struct PrometheusPayload {
     body: Bytes,
     written: Written,
     /// The compressed request, if it is available.
-    packed: Option<OtlpFrame>,
+    compressed: Option<OtlpFrame>,
 }
 
 impl PrometheusPayload {
@@ -21,20 +21,20 @@ impl PrometheusPayload {
         Self {
             body,
             written,
-            packed: None,
+            compressed: None,
         }
     }
 
     /// Attaches the compressed form of the request.
     #[must_use]
     pub fn packed(self, codec: Codec, bytes: Bytes) -> Self {
-        let packed = OtlpFrame {
+        let compressed = OtlpFrame {
             codec,
             bytes,
             plain_length: self.body.len() as u64,
         };
         Self {
-            packed: Some(packed),
+            compressed: Some(compressed),
             ..self
         }
     }
@@ -46,7 +46,7 @@ impl PrometheusPayload {
 
     /// Returns the compressed request if it is available, and the uncompressed one otherwise.
     pub fn frame(&self) -> OtlpFrame {
-        self.packed.clone().unwrap_or_else(|| OtlpFrame {
+        self.compressed.clone().unwrap_or_else(|| OtlpFrame {
             codec: Codec::Identity,
             bytes: self.body.clone(),
             plain_length: self.body.len() as u64,

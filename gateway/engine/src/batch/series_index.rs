@@ -72,6 +72,7 @@ impl SeriesIndex {
             self.add_sample(hash, sample.timestamp, sample.start != 0);
             return;
         }
+
         self.hashes.push(hash);
         self.written += series.survey().0;
         for sample in series.samples() {
@@ -157,9 +158,11 @@ impl IndexCache {
         if index.memory_size() > CACHE_BYTES_MAX || self.indexes.contains_key(&key) {
             return;
         }
+
         self.bytes += index.memory_size();
         self.indexes.insert(key, index);
         self.keys.push_back(key);
+
         while self.bytes > CACHE_BYTES_MAX
             && let Some(oldest) = self.keys.pop_front()
         {

@@ -30,11 +30,11 @@ impl WorkingMemory {
             None => budget.empty_reservation(Some(context.tenant.clone())),
         };
         // A request that needed all of the budget would be retried indefinitely on a busy node.
-        let rest = budget.limit().saturating_sub(reservation.request_bytes());
+        let available = budget.limit().saturating_sub(reservation.request_bytes());
         Self {
             reservation,
             used: 0,
-            bytes_max: rest - rest / 4,
+            bytes_max: available - available / 4,
             refusal: None,
         }
     }
@@ -96,10 +96,11 @@ impl WorkingMemory {
                 message: message.into(),
             });
         }
+
         let missing = self.used - self.reservation.bytes();
-        let ahead = (self.used / GROWTH_DIVISOR).min(self.bytes_max - self.used);
+        let headroom = (self.used / GROWTH_DIVISOR).min(self.bytes_max - self.used);
         self.reservation
-            .grow(missing + ahead)
+            .grow(missing + headroom)
             .or_else(|_| self.reservation.grow(missing))
             .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))
     }

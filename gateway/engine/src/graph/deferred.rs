@@ -24,7 +24,7 @@ pub(super) struct DeferredComponent<C: Component>(Arc<PendingBuild<C>>);
 struct PendingBuild<C: Component> {
     arguments: C::Arguments,
     ctx: ComponentContext,
-    made: OnceLock<Arc<C>>,
+    built: OnceLock<Arc<C>>,
 }
 
 impl<C: Component> DeferredComponent<C> {
@@ -32,7 +32,7 @@ impl<C: Component> DeferredComponent<C> {
         Self(Arc::new(PendingBuild {
             arguments,
             ctx,
-            made: OnceLock::new(),
+            built: OnceLock::new(),
         }))
     }
 }
@@ -40,37 +40,40 @@ impl<C: Component> DeferredComponent<C> {
 impl<C: Component> PendingBuild<C> {
     /// Waits until the component can be built. Returns `None` if it is stopped first.
     async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
-        if self.made.get().is_none() {
-            retry_build(&self.ctx, stop, &|| self.make()).await?;
+        if self.built.get().is_none() {
+            retry_build(&self.ctx, stop, &|| self.try_build()).await?;
         }
-        self.made.get().cloned()
+        self.built.get().cloned()
     }
 
-    fn make(&self) -> Result<(), ComponentError> {
+    fn try_build(&self) -> Result<(), ComponentError> {
         let component = C::build(self.arguments.clone(), self.ctx.clone())?;
-        self.made.get_or_init(|| Arc::new(component));
+        self.built.get_or_init(|| Arc::new(component));
         Ok(())
     }
 }
 
-/// Retries `make` until it succeeds. Returns `None` if it is stopped first.
+/// Retries `try_build` until it succeeds. Returns `None` if it is stopped first.
 #[boxed]
 async fn retry_build(
     ctx: &ComponentContext,
     stop: &CancellationToken,
-    make: &(dyn Fn() -> Result<(), ComponentError> + Send + Sync),
+    try_build: &(dyn Fn() -> Result<(), ComponentError> + Send + Sync),
 ) -> Option<()> {
-    let (mut pause, mut told) = (PAUSE_MIN, String::new());
-    while let Err(error) = make() {
+    let mut backoff = PAUSE_MIN;
+    let mut last_reason = String::new();
+    while let Err(error) = try_build() {
         let reason = error.to_string();
-        if reason != told {
+        if reason != last_reason {
             tracing::error!(component = %ctx.id(), "component cannot start yet: {reason}");
             ctx.report(Health::unhealthy(reason.clone()));
-            told = reason;
+            last_reason = reason;
         }
-        stop.run_until_cancelled(sleep(pause)).await?;
-        pause = (pause * 2).min(PAUSE_MAX);
+
+        stop.run_until_cancelled(sleep(backoff)).await?;
+        backoff = (backoff * 2).min(PAUSE_MAX);
     }
+
     ctx.report(Health::healthy("the required files are now available"));
     Some(())
 }
@@ -81,12 +84,12 @@ impl<C: Component> ComponentInstance for DeferredComponent<C> {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let made = self.0.made.get();
-        made.map_or_else(Vec::new, |component| component.debug_info())
+        let built = self.0.built.get();
+        built.map_or_else(Vec::new, |component| component.debug_info())
     }
 
     fn targets_down(&self) -> Option<super::TargetsDown> {
-        self.0.made.get()?.targets_down()
+        self.0.built.get()?.targets_down()
     }
 
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {
@@ -97,9 +100,9 @@ impl<C: Component> ComponentInstance for DeferredComponent<C> {
         &self,
         stop: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
-        let waiting = self.0.clone();
+        let pending = self.0.clone();
         Box::pin(async move {
-            match waiting.component(&stop).await {
+            match pending.component(&stop).await {
                 Some(component) => component.run(stop).await,
                 None => Ok(()),
             }
@@ -107,6 +110,6 @@ impl<C: Component> ComponentInstance for DeferredComponent<C> {
     }
 
     fn is_late(&self) -> bool {
-        self.0.made.get().is_none()
+        self.0.built.get().is_none()
     }
 }

@@ -37,7 +37,8 @@ impl ExportPublisher {
         waiting: Arc<AtomicU64>,
     ) -> (Self, mpsc::UnboundedReceiver<PublishedExports>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let (instance, last) = (0, Arc::default());
+        let instance = 0;
+        let last = Arc::default();
         let publisher = Self {
             sender,
             instance,

@@ -72,7 +72,7 @@ impl EngineMetrics {
     }
 
     /// A handle on the same metrics for another graph.
-    pub(super) fn of(&self, graph: &Arc<str>) -> Self {
+    pub(super) fn for_graph(&self, graph: &Arc<str>) -> Self {
         Self {
             shared: self.shared.clone(),
             graph: graph.clone(),
@@ -104,7 +104,7 @@ impl EngineMetrics {
         EvaluationTimer {
             shared: self.shared.clone(),
             id: id.clone(),
-            began: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 
@@ -132,15 +132,15 @@ impl Drop for GraphEvaluationGuard {
 pub(super) struct EvaluationTimer {
     shared: Arc<EngineMetricsState>,
     id: Arc<str>,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl Drop for EvaluationTimer {
     fn drop(&mut self) {
-        let took = self.began.elapsed();
-        self.shared.evaluation.observe(took.as_secs_f64());
-        if took >= SLOW {
-            *lock(&self.shared.slow).entry(self.id.clone()).or_default() += took.as_secs_f64();
+        let elapsed = self.started_at.elapsed();
+        self.shared.evaluation.observe(elapsed.as_secs_f64());
+        if elapsed >= SLOW {
+            *lock(&self.shared.slow).entry(self.id.clone()).or_default() += elapsed.as_secs_f64();
         }
     }
 }
@@ -174,6 +174,7 @@ impl Collector for EngineCollector {
                 }
             }
         }
+
         for (name, help, value) in [
             (
                 "corten_component_controller_evaluating",
@@ -190,6 +191,7 @@ impl Collector for EngineCollector {
             let value = i64::try_from(value.load(Ordering::Relaxed)).unwrap_or(i64::MAX);
             ConstGauge::new(value).encode(family.encode_family(&CONTROLLER)?)?;
         }
+
         for (name, help, histogram) in [
             (
                 "corten_component_evaluation_seconds",
@@ -205,6 +207,7 @@ impl Collector for EngineCollector {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
             histogram.encode(family.encode_family(&CONTROLLER)?)?;
         }
+
         let mut family = encoder.encode_descriptor(
             "corten_component_evaluation_slow_seconds",
             "Total time of component evaluations that took longer than a minute",

@@ -53,7 +53,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     /// If it cannot continue.
     fn run(
         &self,
-        _site: &ComponentContext,
+        _ctx: &ComponentContext,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), ComponentError>> + Send {
         async move {
@@ -98,13 +98,17 @@ impl<P: Processor> Component for ProcessorComponent<P> {
 impl<P: Processor> Consumer for ProcessorComponent<P> {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (came, mut effects) = (batch.items(), CommitEffects::default());
+            let items_before = batch.items();
+            let mut effects = CommitEffects::default();
             let processed = self.processor.process(&mut batch, &self.ctx, &mut effects);
             processed.await?;
-            let named: u64 = effects.drops().iter().map(|dropped| dropped.items).sum();
-            let others = came.saturating_sub(batch.items() + named);
-            let (signal, tenant) = (batch.signal(), &batch.context.tenant);
-            effects.dropped(self.ctx.id(), signal, tenant, P::DROP_REASON, others);
+
+            let explained_drops: u64 = effects.drops().iter().map(|dropped| dropped.items).sum();
+            let other_drops = items_before.saturating_sub(batch.items() + explained_drops);
+            let signal = batch.signal();
+            let tenant = &batch.context.tenant;
+            effects.dropped(self.ctx.id(), signal, tenant, P::DROP_REASON, other_drops);
+
             let mut staged = if batch.payload.is_empty() {
                 StagedWrites::nothing()
             } else {

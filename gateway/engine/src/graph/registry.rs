@@ -84,7 +84,7 @@ impl ComponentRegistry {
 
     /// Looks up one of Alloy's blocks.
     pub fn known(&self, name: &str) -> Option<&'static AlloyComponent> {
-        self.alloy.iter().find(|known| known.name == name)
+        self.alloy.iter().find(|component| component.name == name)
     }
 
     /// Whether a block name is supported.
@@ -94,25 +94,27 @@ impl ComponentRegistry {
 
     /// The error message for an unsupported name, and a hint.
     pub(super) fn explain(&self, name: &str) -> (String, Option<String>) {
-        if let Some(known) = self.known(name) {
-            let what = if name.contains('.') && !name.starts_with("import.") {
+        if let Some(component) = self.known(name) {
+            let noun = if name.contains('.') && !name.starts_with("import.") {
                 "component"
             } else {
                 "configuration block"
             };
-            let message = if known.reason.is_some() {
-                format!("{name} is an Alloy {what} that is not supported")
+            let message = if component.reason.is_some() {
+                format!("{name} is an Alloy {noun} that is not supported")
             } else {
-                format!("{name} is an Alloy {what} that Corten does not have yet")
+                format!("{name} is an Alloy {noun} that Corten does not have yet")
             };
-            let stability = known.stability();
+
+            let stability = component.stability();
             let note = (stability != Stability::GenerallyAvailable.as_str())
                 .then(|| format!("note: in Alloy its stability is {stability}"));
-            let reason = known.reason.map(|reason| format!("note: {reason}"));
+            let reason = component.reason.map(|reason| format!("note: {reason}"));
             return (message, reason.or(note));
         }
-        let here = self.definitions.iter().map(|row| row.name);
-        let names = here.chain(self.alloy.iter().map(|known| known.name));
+
+        let supported = self.definitions.iter().map(|row| row.name);
+        let names = supported.chain(self.alloy.iter().map(|component| component.name));
         let message = format!("cannot find the definition of component name {name:?}");
         let renamed = RENAMED.iter().find(|(old, _)| *old == name);
         let now = renamed.map(|(_, now)| format!("help: did you mean {now:?}?"));

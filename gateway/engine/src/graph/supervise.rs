@@ -64,6 +64,7 @@ impl ComponentTask {
         let stop = CancellationToken::new();
         let token = stop.clone();
         let (started, start) = watch::channel(StartState::Pending);
+
         let done = tokio::spawn(async move {
             if let Some(predecessor) = predecessor {
                 predecessor.stop(&id, stop_deadline).await;
@@ -107,46 +108,49 @@ async fn supervise(
     id: &str,
     start: impl Fn() -> Run,
     health: &HealthReport,
-    begun: &watch::Sender<StartState>,
+    start_state: &watch::Sender<StartState>,
     stop: &CancellationToken,
 ) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = PAUSE_MIN;
     let mut has_started = false;
     let mut started_after = STARTED_AFTER;
     loop {
         health.running(Health::healthy("started component"));
         let started = tokio::time::Instant::now();
         let mut run = pin!(AssertUnwindSafe(start()).catch_unwind());
-        let ended = tokio::select! {
-            ended = &mut run => ended,
+        let result = tokio::select! {
+            result = &mut run => result,
             () = tokio::time::sleep(started_after) => {
-                begun.send_replace(StartState::Done);
+                start_state.send_replace(StartState::Done);
                 run.await
             }
         };
         if stop.is_cancelled() {
             return health.running(Health::new(HealthState::Exited, "component shut down"));
         }
-        let reason = match ended {
+
+        let reason = match result {
             Ok(Ok(())) => {
-                begun.send_replace(StartState::Done);
+                start_state.send_replace(StartState::Done);
                 return health.running(Health::new(HealthState::Exited, "component exited"));
             }
             Ok(Err(error)) => error.to_string(),
             Err(panic) => format!("component panicked: {}", panic_text(&*panic)),
         };
+
         has_started |= started.elapsed() > START_MAX;
         if !has_started {
-            begun.send_replace(StartState::Failed(reason.clone()));
+            start_state.send_replace(StartState::Failed(reason.clone()));
             started_after = RECOVERED_AFTER;
         }
         if started.elapsed() > PAUSE_MAX {
-            pause = PAUSE_MIN;
+            backoff = PAUSE_MIN;
         }
-        tracing::error!(component = id, retry_in = ?pause, "{reason}");
+
+        tracing::error!(component = id, retry_in = ?backoff, "{reason}");
         health.running(Health::unhealthy(reason));
         tokio::select! {
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(PAUSE_MAX),
+            () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(PAUSE_MAX),
             () = stop.cancelled() => return,
         }
     }
@@ -160,7 +164,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_component_restarts_and_reports_the_error() {
-        let (starts, stop) = (AtomicU32::new(0), CancellationToken::new());
+        let starts = AtomicU32::new(0);
+        let stop = CancellationToken::new();
         let health = HealthReport::new();
         let start = || -> Run {
             let start = starts.fetch_add(1, Ordering::Relaxed);
@@ -176,7 +181,7 @@ mod tests {
                 }
             })
         };
-        let (begun, started) = watch::channel(StartState::Pending);
+        let (start_state, started) = watch::channel(StartState::Pending);
         let watch = async {
             tokio::task::yield_now().await;
             let failed = StartState::Failed("port 4317 is in use".to_owned());
@@ -189,14 +194,14 @@ mod tests {
             assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
-        tokio::join!(supervise("a.b", start, &health, &begun, &stop), watch);
+        tokio::join!(supervise("a.b", start, &health, &start_state, &stop), watch);
         assert_eq!(health.get().state, HealthState::Exited);
     }
 
     #[tokio::test(start_paused = true)]
     async fn late_failure_is_not_a_failed_start() {
         let stop = CancellationToken::new();
-        let (begun, started) = watch::channel(StartState::Pending);
+        let (start_state, started) = watch::channel(StartState::Pending);
         let health = HealthReport::new();
         let start = || -> Run {
             Box::pin(async {
@@ -210,6 +215,6 @@ mod tests {
             assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
-        tokio::join!(supervise("a.b", start, &health, &begun, &stop), watch);
+        tokio::join!(supervise("a.b", start, &health, &start_state, &stop), watch);
     }
 }

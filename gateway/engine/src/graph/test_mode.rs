@@ -35,12 +35,12 @@ pub struct TestMode {
 
 impl TestMode {
     /// A component's exports, with the test's overrides applied.
-    pub(super) fn exports(&self, id: &str, own: Value) -> Value {
-        let Some(given) = self.exports.get(id) else {
-            return own;
+    pub(super) fn exports(&self, id: &str, actual: Value) -> Value {
+        let Some(overrides) = self.exports.get(id) else {
+            return actual;
         };
-        let mut exports = own.as_object().unwrap_or_default();
-        for (name, value) in given {
+        let mut exports = actual.as_object().unwrap_or_default();
+        for (name, value) in overrides {
             exports.insert(name.clone(), value.clone());
         }
         Value::Object(exports)

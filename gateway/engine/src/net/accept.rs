@@ -54,6 +54,7 @@ pub async fn accept_evicting<F>(
                 continue;
             }
         };
+
         if !connections.make_space() {
             // Closing the connection lets the client try another node instead of waiting.
             if !std::mem::replace(&mut is_full, true) {
@@ -65,6 +66,7 @@ pub async fn accept_evicting<F>(
             }
             continue;
         }
+
         is_full = false;
         let stop = stop.child_token();
         let activity = Arc::new(ConnectionActivity::new());
@@ -75,6 +77,7 @@ pub async fn accept_evicting<F>(
             drop(slot);
         });
     }
+
     drop(listener);
     tasks.close();
     tasks.wait().await;
@@ -123,6 +126,7 @@ impl ConnectionTracker {
         if table.serving.len() < self.limit {
             return true;
         }
+
         // An evicted client can take a few seconds to close, so the overshoot has a limit too.
         let may_evict = table.closing < self.limit.div_ceil(8);
         let evicted = may_evict.then(|| table.longest_idle()).flatten();
@@ -130,6 +134,7 @@ impl ConnectionTracker {
             self.metrics.refused.inc();
             return false;
         };
+
         evicted.stop.cancel();
         table.closing += 1;
         self.metrics.evicted.inc();
@@ -193,10 +198,8 @@ mod tests {
         connections: &Arc<ConnectionTracker>,
     ) -> (ConnectionSlot, Arc<ConnectionActivity>, CancellationToken) {
         assert!(connections.make_space());
-        let (activity, stop) = (
-            Arc::new(ConnectionActivity::new()),
-            CancellationToken::new(),
-        );
+        let activity = Arc::new(ConnectionActivity::new());
+        let stop = CancellationToken::new();
         let slot = connections.insert(TrackedConnection {
             activity: activity.clone(),
             stop: stop.clone(),

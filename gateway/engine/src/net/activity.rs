@@ -47,7 +47,7 @@ pub struct ConnectionActivity {
     /// Total bytes received from a gRPC client.
     received: AtomicU64,
     requests: AtomicU64,
-    answered: AtomicU64,
+    responses: AtomicU64,
     in_flight: AtomicUsize,
     streaming_calls: Semaphore,
     greeted: AtomicBool,
@@ -65,7 +65,7 @@ impl ConnectionActivity {
             last_received: AtomicU64::new(0),
             received: AtomicU64::new(0),
             requests: AtomicU64::new(0),
-            answered: AtomicU64::new(0),
+            responses: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
             streaming_calls: Semaphore::new(STREAMING_CALLS_MAX),
             greeted: AtomicBool::new(false),
@@ -91,7 +91,7 @@ impl ConnectionActivity {
 
     /// The number of completed requests.
     pub fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+        self.responses.load(Ordering::Relaxed)
     }
 
     /// The number of requests started.
@@ -169,7 +169,7 @@ pub struct InFlightGuard(Arc<ConnectionActivity>);
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
-        self.0.answered.fetch_add(1, Ordering::Relaxed);
+        self.0.responses.fetch_add(1, Ordering::Relaxed);
         self.0.touch();
     }
 }
@@ -219,11 +219,12 @@ impl Service<Request<Incoming>> for CountedService {
         if let Some(certificate) = self.activity.certificate.get() {
             request.extensions_mut().insert(certificate.clone());
         }
+
         let is_http1 = request.version() <= Version::HTTP_11;
         self.activity.is_http1.store(is_http1, Ordering::Relaxed);
         let in_flight = future::ready(self.activity.begin());
-        let answer = self.service.respond(request);
-        future::join(answer, in_flight).map(|(mut response, in_flight)| {
+        let responding = self.service.respond(request);
+        future::join(responding, in_flight).map(|(mut response, in_flight)| {
             if in_flight.0.is_expired.load(Ordering::Relaxed) {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);

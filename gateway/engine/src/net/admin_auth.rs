@@ -30,7 +30,7 @@ pub struct AdminAuth {
 #[derive(Debug, Default)]
 struct AdminAuthState {
     encryption: ServerTlsHandle,
-    lock: ArcSwapOption<AdminCredentials>,
+    credentials: ArcSwapOption<AdminCredentials>,
     /// Whether a configuration has been loaded.
     configured: AtomicBool,
     holders: Mutex<HandleCount>,
@@ -88,8 +88,9 @@ impl AdminAuth {
                 AuthDecision::NotConfigured
             };
         }
-        match &*self.shared.lock.load() {
-            Some(lock) if lock.covers(path) && !lock.opens_for(headers) => {
+
+        match &*self.shared.credentials.load() {
+            Some(credentials) if credentials.covers(path) && !credentials.accepts(headers) => {
                 AuthDecision::Unauthenticated
             }
             _ => AuthDecision::Pass,
@@ -98,14 +99,16 @@ impl AdminAuth {
 
     /// Whether a user is configured.
     pub fn has_user(&self) -> bool {
-        self.shared.lock.load().is_some()
+        self.shared.credentials.load().is_some()
     }
 
     /// Whether the headers contain the configured user's credentials, even if the path does not
     /// require them.
     pub fn is_logged_in(&self, headers: &HeaderMap) -> bool {
-        let lock = self.shared.lock.load();
-        lock.as_ref().is_some_and(|lock| lock.opens_for(headers))
+        let credentials = self.shared.credentials.load();
+        credentials
+            .as_ref()
+            .is_some_and(|credentials| credentials.accepts(headers))
     }
 }
 
@@ -117,10 +120,10 @@ pub struct AdminAuthHandle {
 
 impl AdminAuthHandle {
     /// Applies new TLS and authentication settings.
-    pub fn apply(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
+    pub fn apply(&self, tls: Option<Arc<ServerTls>>, credentials: Option<Arc<AdminCredentials>>) {
         let holders = self.shared.holders();
         if !holders.sealed {
-            self.shared.set(tls, lock);
+            self.shared.set(tls, credentials);
         }
     }
 }
@@ -136,9 +139,9 @@ impl Drop for AdminAuthHandle {
 }
 
 impl AdminAuthState {
-    fn set(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<AdminCredentials>>) {
+    fn set(&self, tls: Option<Arc<ServerTls>>, credentials: Option<Arc<AdminCredentials>>) {
         self.encryption.set(tls);
-        self.lock.store(lock);
+        self.credentials.store(credentials);
     }
 
     fn holders(&self) -> MutexGuard<'_, HandleCount> {
@@ -171,12 +174,12 @@ impl AdminCredentials {
     fn covers(&self, path: &str) -> bool {
         // Routes match percent-decoded paths, so the filter must too.
         let path = percent_decode_str(path).decode_utf8_lossy();
-        let begins = self.paths.iter().any(|start| path.starts_with(start));
-        begins == self.covers_paths
+        let has_prefix = self.paths.iter().any(|prefix| path.starts_with(prefix));
+        has_prefix == self.covers_paths
     }
 
-    fn opens_for(&self, headers: &HeaderMap) -> bool {
-        let Some((username, password)) = credentials(headers) else {
+    fn accepts(&self, headers: &HeaderMap) -> bool {
+        let Some((username, password)) = parse_basic_auth(headers) else {
             return false;
         };
         // An unset environment variable configures an empty password.
@@ -184,19 +187,20 @@ impl AdminCredentials {
             return false;
         }
 
-        let username = equal(&self.username, &Sha256::digest(username).into());
-        let password = equal(&self.password, &Sha256::digest(password).into());
+        let username = digests_match(&self.username, &Sha256::digest(username).into());
+        let password = digests_match(&self.password, &Sha256::digest(password).into());
         username & password
     }
 }
 
 /// Extracts the basic auth user name and password.
-fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+fn parse_basic_auth(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = value.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
+
     let decoded = BASE64_STANDARD.decode(encoded).ok()?;
     let text = String::from_utf8(decoded).ok()?;
     let (username, password) = text.split_once(':')?;
@@ -204,7 +208,7 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 }
 
 /// Compares two digests in constant time.
-fn equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
+fn digests_match(one: &[u8; 32], other: &[u8; 32]) -> bool {
     subtle::ConstantTimeEq::ct_eq(&one[..], &other[..]).into()
 }
 

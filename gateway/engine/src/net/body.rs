@@ -73,10 +73,10 @@ impl From<BudgetExhausted> for BodyError {
 
 /// Returns the `Content-Type` without its parameters.
 pub fn media_type(headers: &HeaderMap) -> &str {
-    let kind = headers.get(header::CONTENT_TYPE);
-    let kind = kind.and_then(|value| value.to_str().ok());
-    let kind = kind.and_then(|kind| kind.split(';').next());
-    kind.unwrap_or_default().trim()
+    let content_type = headers.get(header::CONTENT_TYPE);
+    let content_type = content_type.and_then(|value| value.to_str().ok());
+    let content_type = content_type.and_then(|content_type| content_type.split(';').next());
+    content_type.unwrap_or_default().trim()
 }
 
 /// Reads the frames of a body, and fails if they arrive too slowly.
@@ -140,6 +140,7 @@ impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
             Poll::Ready(frame) => frame,
             Poll::Pending => self.wait().await?,
         };
+
         let frame = frame.transpose().map_err(|_| BodyError::Broken)?;
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
             self.received += data.len() as u64;
@@ -163,17 +164,20 @@ impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
     }
 
     async fn wait(&mut self) -> Result<Option<Result<Frame<Bytes>, B::Error>>, BodyError> {
-        let (mut bodies, mut shares) = (1, 0);
+        let mut bodies = 1;
+        let mut shares = 0;
         loop {
-            let (before, patience) = (self.carried(&mut bodies), self.patience(Instant::now()));
+            let before = self.connection_bytes(&mut bodies);
+            let frame_deadline = self.frame_deadline(Instant::now());
             let next = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context));
-            let Some(end) = patience else {
+            let Some(end) = frame_deadline else {
                 return Ok(next.await);
             };
             if let Ok(frame) = timeout_at(end, next).await {
                 return Ok(frame);
             }
-            let share = (self.carried(&mut bodies) - before) / bodies;
+
+            let share = (self.connection_bytes(&mut bodies) - before) / bodies;
             shares += share;
             if share < SHARE_MIN || shares > SHARES_MAX {
                 return Err(BodyError::Slow);
@@ -184,7 +188,7 @@ impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
 
     /// Returns the total bytes received on the connection, and raises `bodies` to the number now in
     /// flight.
-    fn carried(&self, bodies: &mut u64) -> u64 {
+    fn connection_bytes(&self, bodies: &mut u64) -> u64 {
         self.connection.as_ref().map_or(0, |connection| {
             *bodies = (*bodies).max(connection.in_flight() as u64);
             connection.received()
@@ -192,16 +196,17 @@ impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
     }
 
     /// Returns the deadline for the next frame.
-    fn patience(&self, now: Instant) -> Option<Instant> {
+    fn frame_deadline(&self, now: Instant) -> Option<Instant> {
         if !self.strict {
             return self.deadline;
         }
+
         let stalled = now + STALL;
         let earned = Duration::from_secs(self.received / RATE_MIN);
-        let patience = stalled.min(self.started + RATE_FREE + earned);
+        let frame_deadline = stalled.min(self.started + RATE_FREE + earned);
         Some(
             self.deadline
-                .map_or(patience, |deadline| patience.min(deadline)),
+                .map_or(frame_deadline, |deadline| frame_deadline.min(deadline)),
         )
     }
 }
@@ -219,19 +224,21 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
     if declared.is_some_and(|length| length > limit) {
         return Err(BodyError::TooLarge { limit });
     }
-    let mut whole = BodyBuffer::default();
+
+    let mut buffer = BodyBuffer::default();
     while let Some(data) = body.data().await? {
-        if (whole.len() + data.len()) as u64 > limit {
+        if (buffer.len() + data.len()) as u64 > limit {
             return Err(BodyError::TooLarge { limit });
         }
-        if whole.is_empty() && declared == Some(data.len() as u64) {
+        if buffer.is_empty() && declared == Some(data.len() as u64) {
             admit(data.len() as u64)?;
             return Ok(data);
         }
+
         let expected = declared.and_then(|length| usize::try_from(length).ok());
-        whole.extend(&data, expected, admit)?;
+        buffer.extend(&data, expected, admit)?;
     }
-    Ok(whole.freeze())
+    Ok(buffer.freeze())
 }
 
 /// A buffer that reserves memory before it grows. It grows with the bytes received, and not with
@@ -248,17 +255,18 @@ impl BodyBuffer {
         expected: Option<usize>,
         admit: Admit<'_>,
     ) -> Result<(), BodyError> {
-        let (length, capacity) = (self.0.len() + data.len(), self.0.capacity());
+        let length = self.0.len() + data.len();
+        let capacity = self.0.capacity();
         if length > capacity {
-            let grown = match expected {
+            let new_capacity = match expected {
                 // Larger steps mean fewer copies, and cannot overshoot when the final length is
                 // known.
                 Some(expected) => (4 * length).max(CAPACITY_MIN).min(expected),
                 None => (2 * capacity).max(CAPACITY_MIN),
             };
-            let grown = grown.max(length);
-            admit((grown - capacity) as u64)?;
-            self.0.reserve_exact(grown - self.0.len());
+            let new_capacity = new_capacity.max(length);
+            admit((new_capacity - capacity) as u64)?;
+            self.0.reserve_exact(new_capacity - self.0.len());
         }
         self.0.extend_from_slice(data);
         Ok(())
@@ -371,8 +379,8 @@ mod tests {
         for declared in [Some(6), None] {
             let mut admit = |_| panic!("reserved memory");
             let mut body = PacedBodyReader::new(SlowBody::new(&[b"abcdef"], declared), None);
-            let answer = read(&mut body, 5, &mut admit).await;
-            assert_eq!(answer, Err(BodyError::TooLarge { limit: 5 }));
+            let response = read(&mut body, 5, &mut admit).await;
+            assert_eq!(response, Err(BodyError::TooLarge { limit: 5 }));
         }
     }
 
@@ -381,19 +389,19 @@ mod tests {
         let none = BudgetExhausted { wanted: 3, free: 0 };
         for declared in [Some(3), None] {
             let mut body = PacedBodyReader::new(SlowBody::new(&[b"abc"], declared), None);
-            let answer = read(&mut body, 5, &mut |_| Err(none)).await;
-            assert_eq!(answer, Err(BodyError::Exhausted(none)));
+            let response = read(&mut body, 5, &mut |_| Err(none)).await;
+            assert_eq!(response, Err(BodyError::Exhausted(none)));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_bodies_time_out() {
-        for (milliseconds, answer) in [(1, Err(BodyError::Slow)), (5_000, Ok(1))] {
+        for (milliseconds, response) in [(1, Err(BodyError::Slow)), (5_000, Ok(1))] {
             let mut drip = SlowBody::new(&[b"x"], None);
             drip.interval = Duration::from_millis(20);
             let mut body = PacedBodyReader::new(drip, Some(Duration::from_millis(milliseconds)));
             let read = read(&mut body, 1 << 20, &mut |_| Ok(())).await;
-            assert_eq!(read.map(|bytes| bytes.len()), answer, "{milliseconds} ms");
+            assert_eq!(read.map(|bytes| bytes.len()), response, "{milliseconds} ms");
         }
     }
 
@@ -412,15 +420,15 @@ mod tests {
             let seconds = Duration::from_secs;
             let mut body = PacedBodyReader::new(SlowBody::new(&[], None), timeout.map(seconds));
             body.received = received;
-            let patience = body.patience(body.started + seconds(now));
+            let frame_deadline = body.frame_deadline(body.started + seconds(now));
             assert_eq!(
-                patience,
+                frame_deadline,
                 Some(body.started + seconds(until)),
                 "{now} {received}"
             );
         }
         let body = PacedBodyReader::patient(SlowBody::new(&[], None), None);
-        assert_eq!(body.patience(body.started), None);
+        assert_eq!(body.frame_deadline(body.started), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -449,12 +457,16 @@ mod tests {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             };
-            let began = Instant::now();
+            let started_at = Instant::now();
             tokio::select! {
                 frame = body.frame() => assert_eq!(frame.err(), Some(BodyError::Slow)),
                 () = carry => {}
             }
-            assert_eq!(began.elapsed().as_secs(), seconds, "{bodies} at {rate}");
+            assert_eq!(
+                started_at.elapsed().as_secs(),
+                seconds,
+                "{bodies} at {rate}"
+            );
         }
     }
 

@@ -93,14 +93,15 @@ impl PooledClient {
         if let Some(cookies) = jar.as_ref().and_then(|(jar, url)| jar.header(url)) {
             headers.append(header::COOKIE, cookies);
         }
+
         let Ok(result) = timeout(limit, self.exchange(request)).await else {
             return Err(NoResponseError::timeout(&uri, limit));
         };
-        let answer = result?;
+        let response = result?;
         if let Some((jar, url)) = &jar {
-            jar.keep(url, &answer.headers);
+            jar.keep(url, &response.headers);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends a request and returns the response with its body unread. The caller must limit time
@@ -115,14 +116,15 @@ impl PooledClient {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<PooledBody>, NoResponseError> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
-        let (uri, account) = without_account(request.uri());
+        let (uri, credentials) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
-        let authorization = account.as_ref().map(UrlCredentials::basic);
+        let authorization = credentials.as_ref().map(UrlCredentials::basic);
         if let Some(value) = authorization
             && !request.headers().contains_key(header::AUTHORIZATION)
         {
             request.headers_mut().insert(header::AUTHORIZATION, value);
         }
+
         if let Some(route) = self.dialer.route(&uri)
             && route.forwards(&uri)
             && let Some(authorization) = route.authorization()
@@ -130,6 +132,7 @@ impl PooledClient {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization);
         }
+
         // This future is large, and is nested in many others.
         Box::pin(self.pool.send(request)).await
     }
@@ -140,7 +143,7 @@ impl PooledClient {
     ) -> Result<BackendResponse, NoResponseError> {
         let response = self.open(request).await?;
         let (head, body) = response.into_parts();
-        let body = read(body)
+        let body = read_body(body)
             .await
             .map_err(|error| NoResponseError::Body(Arc::new(error)))?;
         Ok(BackendResponse {
@@ -152,7 +155,7 @@ impl PooledClient {
 }
 
 /// Reads a body up to the limit.
-async fn read(mut body: PooledBody) -> Result<Bytes, hyper::Error> {
+async fn read_body(mut body: PooledBody) -> Result<Bytes, hyper::Error> {
     let mut bytes = BytesMut::new();
     while bytes.len() < RESPONSE_BYTES_MAX
         && let Some(frame) = body.frame().await

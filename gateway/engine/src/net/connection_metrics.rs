@@ -50,7 +50,7 @@ impl ConnectionFamilies {
         }
     }
 
-    pub(super) fn of(&self, address: &ListenAddress) -> ConnectionMetrics {
+    pub(super) fn for_listener(&self, address: &ListenAddress) -> ConnectionMetrics {
         let labels = ListenerLabels {
             listener: address.to_string(),
         };

@@ -25,7 +25,7 @@ const SLICES: usize = 64;
 const DIRECT_MIN: usize = 64 << 10;
 
 /// Buffer capacity that an idle connection retains.
-const KEPT: usize = 16 << 10;
+const COPY_BUFFER_BYTES: usize = 16 << 10;
 
 /// A stream whose flush does nothing. Calling [`release`](Self::release) on a clone sends the
 /// buffered data.
@@ -36,7 +36,7 @@ pub(super) struct CorkedStream<S>(Arc<Mutex<CorkState<S>>>);
 struct CorkState<S> {
     stream: S,
     registry: BufferRegistry,
-    held: BufferChain,
+    pending: BufferChain,
     /// Copied bytes that follow `held`.
     copied: BytesMut,
     /// Whether the stream was written to since the last flush.
@@ -58,7 +58,7 @@ impl<S: AsyncWrite + Unpin> CorkedStream<S> {
         Self(Arc::new(Mutex::new(CorkState {
             stream,
             registry: BufferRegistry::default(),
-            held: BufferChain::default(),
+            pending: BufferChain::default(),
             copied: BytesMut::new(),
             is_dirty: false,
             is_awaited: false,
@@ -114,14 +114,16 @@ impl<S: AsyncWrite + Unpin> CorkState<S> {
             self.is_dirty = true;
             return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         }
+
         if self.held_bytes() + length > HELD_MAX {
             ready!(self.poll_drain(context))?;
         }
+
         for slice in slices {
             match self.registry.share(slice) {
                 Some(shared) => {
-                    self.cut();
-                    self.held.push(shared);
+                    self.seal_copied();
+                    self.pending.push(shared);
                 }
                 None => self.copy(slice),
             }
@@ -130,35 +132,35 @@ impl<S: AsyncWrite + Unpin> CorkState<S> {
     }
 
     fn held_bytes(&self) -> usize {
-        self.held.remaining() + self.copied.len()
+        self.pending.remaining() + self.copied.len()
     }
 
     fn copy(&mut self, slice: &[u8]) {
         if self.copied.capacity() - self.copied.len() < slice.len() {
             // Start a new buffer, because growing this one would copy its contents again.
-            self.cut();
-            self.copied.reserve(KEPT.max(slice.len()));
+            self.seal_copied();
+            self.copied.reserve(COPY_BUFFER_BYTES.max(slice.len()));
         }
         self.copied.extend_from_slice(slice);
     }
 
     /// Moves the copied bytes to the end of `held`.
-    fn cut(&mut self) {
+    fn seal_copied(&mut self) {
         if !self.copied.is_empty() {
-            self.held.push(self.copied.split().freeze());
+            self.pending.push(self.copied.split().freeze());
         }
     }
 
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.cut();
-        while self.held.has_remaining() {
+        self.seal_copied();
+        while self.pending.has_remaining() {
             self.is_dirty = true;
             let mut slices = [IoSlice::new(&[]); SLICES];
-            let count = self.held.chunks_vectored(&mut slices);
+            let count = self.pending.chunks_vectored(&mut slices);
             let stream = Pin::new(&mut self.stream);
             match ready!(stream.poll_write_vectored(context, &slices[..count]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.held.advance(written),
+                written => self.pending.advance(written),
             }
         }
         Poll::Ready(Ok(()))
@@ -167,7 +169,7 @@ impl<S: AsyncWrite + Unpin> CorkState<S> {
     fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_drain(context))?;
         if self.is_dirty {
-            if self.copied.try_reclaim(KEPT + 1) {
+            if self.copied.try_reclaim(COPY_BUFFER_BYTES + 1) {
                 self.copied = BytesMut::new();
             }
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
@@ -247,7 +249,7 @@ mod tests {
         assert!(far.read(&mut read).now_or_never().is_none());
         release(&corked);
         assert_eq!(far.read(&mut read).await.unwrap(), (16 << 10) + 9);
-        assert!(corked.inner().copied.capacity() <= KEPT);
+        assert!(corked.inner().copied.capacity() <= COPY_BUFFER_BYTES);
     }
 
     #[tokio::test]
@@ -266,7 +268,8 @@ mod tests {
                 let mut read = Vec::new();
                 far.read_to_end(&mut read).await.map(|_| read)
             });
-            let (cork, mut some) = (CorkedStream::new(near), BufferChain::default());
+            let cork = CorkedStream::new(near);
+            let mut some = BufferChain::default();
             for write in writes.iter().step_by(2) {
                 some.push(write.clone());
             }

@@ -81,10 +81,12 @@ impl CorsPolicy {
         exposed: &[String],
         max_age_seconds: u64,
     ) -> Result<Self, CorsError> {
-        let (mut allowed, exposed) = (header_names(headers)?, header_names(exposed)?);
+        let mut allowed = header_names(headers)?;
+        let exposed = header_names(exposed)?;
         if origins.is_empty() {
             return Ok(Self::default());
         }
+
         // As in the Collector, a list replaces the default.
         if allowed.is_empty() {
             allowed.push(HeaderName::from_static("x-requested-with"));
@@ -95,6 +97,7 @@ impl CorsPolicy {
         } else {
             AllowHeaders::list(allowed)
         };
+
         let patterns: Vec<_> = origins
             .iter()
             .map(|text| OriginPattern::new(text))
@@ -103,6 +106,7 @@ impl CorsPolicy {
             let origin = origin.to_str().map(str::to_ascii_lowercase);
             origin.is_ok_and(|origin| patterns.iter().any(|pattern| pattern.matches(&origin)))
         };
+
         let mut layer = CorsLayer::new()
             .allow_origin(AllowOrigin::predicate(is_allowed.clone()))
             // With a constant `true`, tower-http panics if the exposed header is `*`.
@@ -146,6 +150,7 @@ impl AnyService for CorsService {
         {
             return self.inner.respond(request);
         }
+
         let inner = self.inner.clone();
         let inner = service_fn(move |request| inner.respond(request).map(Ok::<_, Infallible>));
         let response = self.layer.layer(inner).oneshot(request);

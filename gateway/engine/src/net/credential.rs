@@ -5,9 +5,9 @@ use syntax::Secret;
 
 /// Compares a client's key with the expected one in constant time. If the expected key is empty,
 /// any key is accepted.
-pub fn is_right(wanted: &Secret, sent: &[u8]) -> bool {
-    let wanted = wanted.expose().as_bytes();
-    wanted.is_empty() || wanted.ct_eq(sent).into()
+pub fn is_right(expected: &Secret, sent: &[u8]) -> bool {
+    let expected = expected.expose().as_bytes();
+    expected.is_empty() || expected.ct_eq(sent).into()
 }
 
 #[cfg(test)]
@@ -16,7 +16,7 @@ mod tests {
 
     #[test]
     fn only_the_expected_key_is_accepted() {
-        for (wanted, sent, opens) in [
+        for (expected, sent, opens) in [
             ("", "x", true),
             ("key", "key", true),
             ("key", "kez", false),
@@ -24,9 +24,9 @@ mod tests {
             ("key", "keyy", false),
         ] {
             assert_eq!(
-                is_right(&wanted.into(), sent.as_bytes()),
+                is_right(&expected.into(), sent.as_bytes()),
                 opens,
-                "{wanted} {sent}"
+                "{expected} {sent}"
             );
         }
     }

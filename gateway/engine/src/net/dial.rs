@@ -163,6 +163,7 @@ impl Dialer {
         connector.set_connect_timeout(Some(DIAL_TIMEOUT));
         #[cfg(target_os = "linux")]
         connector.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
+
         let permits = (settings.connections_per_host > 0).then(Arc::default);
         Self {
             settings: Arc::new(settings),
@@ -209,11 +210,11 @@ impl Dialer {
         let host = destination.authority()?.as_str().to_owned();
         let semaphore = {
             let mut permits = permits.lock().expect("the permit lock is never poisoned");
-            let bound = self
+            let limit = self
                 .settings
                 .connections_per_host
                 .min(Semaphore::MAX_PERMITS);
-            let fresh = || Arc::new(Semaphore::new(bound));
+            let fresh = || Arc::new(Semaphore::new(limit));
             permits.entry(host).or_insert_with(fresh).clone()
         };
         semaphore.acquire_owned().await.ok()
@@ -229,15 +230,17 @@ impl Dialer {
         let forwards =
             |route: &ProxyServer| route.forwards(destination) && !self.settings.always_tunnel;
         let is_proxied = route.as_ref().is_some_and(forwards);
+
         let (io, address) = match (route, address) {
-            (Some(route), _) if is_proxied => (self.reach_proxy(&route.address).await?, None),
+            (Some(route), _) if is_proxied => (self.connect_proxy(&route.address).await?, None),
             (Some(route), _) => (self.tunnel(&route, destination).await?, None),
-            (None, Some(address)) => self.reach_address(address).await?,
+            (None, Some(address)) => self.connect_address(address).await?,
             (None, None) if self.settings.address_filter.is_some() => {
-                self.reach_resolved(destination).await?
+                self.connect_resolved(destination).await?
             }
-            (None, None) => self.reach(destination).await?,
+            (None, None) => self.connect_tcp(destination).await?,
         };
+
         let is_encrypted = destination.scheme() == Some(&Scheme::HTTPS);
         let tls = is_encrypted.then(|| self.tls());
         let tls = tls.transpose()?;
@@ -248,6 +251,7 @@ impl Dialer {
             }
             None => (io, false),
         };
+
         Ok(DialedStream {
             io: self.buffer(io),
             address,
@@ -270,7 +274,10 @@ impl Dialer {
     }
 
     /// Opens a TCP connection, and returns it with the peer's address.
-    async fn reach(&self, destination: &Uri) -> Result<(Io, Option<SocketAddr>), ConnectError> {
+    async fn connect_tcp(
+        &self,
+        destination: &Uri,
+    ) -> Result<(Io, Option<SocketAddr>), ConnectError> {
         let stream = self.connector.clone().call(destination.clone()).await;
         let stream = stream.map_err(|error| ConnectError::Transport(error.into()))?;
         let stream = stream.into_inner();
@@ -282,7 +289,7 @@ impl Dialer {
         Ok((io, address))
     }
 
-    async fn reach_address(
+    async fn connect_address(
         &self,
         address: SocketAddr,
     ) -> Result<(Io, Option<SocketAddr>), ConnectError> {
@@ -296,11 +303,11 @@ impl Dialer {
 
         let uri = format!("http://{address}/").parse();
         let uri = uri.map_err(|_| ConnectError::InvalidAddress(address))?;
-        self.reach(&uri).await
+        self.connect_tcp(&uri).await
     }
 
     /// Resolves the name only once, so that the address that is checked is the one that is dialed.
-    async fn reach_resolved(
+    async fn connect_resolved(
         &self,
         destination: &Uri,
     ) -> Result<(Io, Option<SocketAddr>), ConnectError> {
@@ -316,7 +323,7 @@ impl Dialer {
 
         let mut last_error = ConnectError::NoHost;
         for address in addresses {
-            match self.reach_address(address).await {
+            match self.connect_address(address).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last_error = error,
             }
@@ -324,23 +331,25 @@ impl Dialer {
         Err(last_error)
     }
 
-    async fn reach_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {
-        let through = |error: ConnectError| error.at_proxy(proxy);
+    async fn connect_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {
+        let proxy_error = |error: ConnectError| error.at_proxy(proxy);
         match proxy.scheme_str() {
             Some("http" | "socks5" | "socks5h") => {
-                let place =
-                    with_port(proxy).ok_or_else(|| through(ConnectError::ProxyWithoutHost))?;
-                let (io, _) = self.reach(&place).await.map_err(through)?;
+                let endpoint =
+                    with_port(proxy).ok_or_else(|| proxy_error(ConnectError::ProxyWithoutHost))?;
+                let (io, _) = self.connect_tcp(&endpoint).await.map_err(proxy_error)?;
                 Ok(io)
             }
             Some("https") => {
-                let (io, _) = self.reach(proxy).await.map_err(through)?;
+                let (io, _) = self.connect_tcp(proxy).await.map_err(proxy_error)?;
                 // The proxy connection always uses HTTP/1.1, regardless of the destination's
                 // protocol.
                 let mut config = (*self.tls()?).clone();
                 config.alpn_protocols.clear();
                 let host = proxy.host().unwrap_or_default();
-                let (io, _) = encrypt(io, host, Arc::new(config)).await.map_err(through)?;
+                let (io, _) = encrypt(io, host, Arc::new(config))
+                    .await
+                    .map_err(proxy_error)?;
                 Ok(io)
             }
             _ => Err(ConnectError::ProxyScheme(proxy.to_string())),
@@ -348,28 +357,31 @@ impl Dialer {
     }
 
     async fn tunnel(&self, route: &ProxyServer, destination: &Uri) -> Result<Io, ConnectError> {
-        let failed = |error: ConnectError| error.at_proxy(&route.address);
+        let proxy_error = |error: ConnectError| error.at_proxy(&route.address);
         // The port must be explicit, because the tunnel would default to 443.
-        let destination = with_port(destination).ok_or_else(|| failed(ConnectError::NoHost))?;
-        let mut reached = Some(TokioIo::new(self.reach_proxy(&route.address).await?));
-        let reach = tower::service_fn(move |_: Uri| {
-            let reached = reached
+        let destination =
+            with_port(destination).ok_or_else(|| proxy_error(ConnectError::NoHost))?;
+        let mut proxy_stream = Some(TokioIo::new(self.connect_proxy(&route.address).await?));
+        let connector = tower::service_fn(move |_: Uri| {
+            let proxy_stream = proxy_stream
                 .take()
                 .ok_or("the proxy connection is already in use");
-            std::future::ready(reached)
+            std::future::ready(proxy_stream)
         });
+
         if route.is_socks() {
-            let mut socks = SocksV5::new(route.address.clone(), reach);
-            if let Some(account) = route.account() {
-                let password = account.password.expose().to_owned();
-                socks = socks.with_auth(account.name.clone(), password);
+            let mut socks = SocksV5::new(route.address.clone(), connector);
+            if let Some(credentials) = route.account() {
+                let password = credentials.password.expose().to_owned();
+                socks = socks.with_auth(credentials.name.clone(), password);
             }
             let opened = socks.call(destination).await;
             return Ok(opened
-                .map_err(|error| failed(ConnectError::Socks(error.into())))?
+                .map_err(|error| proxy_error(ConnectError::Socks(error.into())))?
                 .into_inner());
         }
-        let mut tunnel = Tunnel::new(route.address.clone(), reach);
+
+        let mut tunnel = Tunnel::new(route.address.clone(), connector);
         if let Some(authorization) = route.authorization() {
             tunnel = tunnel.with_auth(authorization);
         }
@@ -378,7 +390,7 @@ impl Dialer {
         }
         let opened = tunnel.call(destination).await;
         Ok(opened
-            .map_err(|error| failed(ConnectError::Transport(error.into())))?
+            .map_err(|error| proxy_error(ConnectError::Transport(error.into())))?
             .into_inner())
     }
 
@@ -407,6 +419,7 @@ async fn encrypt(
     let name = bare(host);
     let name = ServerName::try_from(name.to_owned())
         .map_err(|_| ConnectError::InvalidServerName(name.to_owned()))?;
+
     let io = EofStream::below_tls(io);
     let stream = TlsConnector::from(config).connect(name, io).await;
     let stream = stream.map_err(ConnectError::Handshake)?;
@@ -446,16 +459,16 @@ fn explain(error: &io::Error) -> String {
 /// Formats an error with its chain of causes. A connector's own message is only "tcp connect
 /// error".
 pub fn sentence(error: impl Error) -> String {
-    let mut words = error.to_string();
+    let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let next = error.to_string();
-        if !words.contains(&next) {
-            words = format!("{words}: {next}");
+        if !message.contains(&next) {
+            message = format!("{message}: {next}");
         }
         cause = error.source();
     }
-    words
+    message
 }
 
 trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -47,7 +47,7 @@ impl FailureCounter {
 
 impl RequestAttempt {
     /// Records that a response arrived, regardless of its status.
-    pub(super) fn answered(mut self) {
+    pub(super) fn complete(mut self) {
         self.0 = None;
     }
 }

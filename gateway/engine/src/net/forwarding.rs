@@ -53,7 +53,8 @@ mod tests {
     fn features_are_advertised_only_to_corten() {
         for (agent, is_corten) in [(crate::net::client::USER_AGENT, true), ("Alloy/1", false)] {
             for zstd in [false, true] {
-                let (mut request, mut response) = (HeaderMap::new(), HeaderMap::new());
+                let mut request = HeaderMap::new();
+                let mut response = HeaderMap::new();
                 request.insert(USER_AGENT, HeaderValue::from_static(agent));
                 let features = ReceiverFeatures { zstd };
                 features.advertise(&request, &mut response);

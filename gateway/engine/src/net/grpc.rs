@@ -76,7 +76,7 @@ impl std::fmt::Display for GrpcError {
         match self {
             Self::Body(error) => error.fmt(formatter),
             Self::Missing => formatter.write_str("call has no message"),
-            Self::Malformed(what) => formatter.write_str(what),
+            Self::Malformed(reason) => formatter.write_str(reason),
         }
     }
 }
@@ -114,10 +114,10 @@ pub async fn read_message<B: Body<Data = Bytes> + Unpin>(
     body: &mut PacedBodyReader<B>,
     codec: Codec,
     limit: u64,
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<(Codec, Bytes), Refusal> {
-    let capped = share.cap(limit);
-    let message = read(body, capped, &mut |bytes| share.try_grow(bytes)).await;
+    let capped = reservation.cap(limit);
+    let message = read(body, capped, &mut |bytes| reservation.try_grow(bytes)).await;
     match message {
         Ok(message) if !message.compressed => Ok((Codec::Identity, message.bytes)),
         Ok(_) if codec == Codec::Identity => {
@@ -125,7 +125,7 @@ pub async fn read_message<B: Body<Data = Bytes> + Unpin>(
             Err(Refusal::invalid("malformed", text))
         }
         Ok(message) => Ok((codec, message.bytes)),
-        Err(GrpcError::Body(error)) => Err(share.read_failed(error, limit)),
+        Err(GrpcError::Body(error)) => Err(reservation.read_failed(error, limit)),
         Err(error) => Err(Refusal::invalid("malformed", error.to_string())),
     }
 }
@@ -136,9 +136,11 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
     admit: Admit<'_>,
 ) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
     let mut buffer = BodyBuffer::default();
-    let (mut prefix, mut prefix_length) = ([0; PREFIX], 0);
+    let mut prefix = [0; PREFIX];
+    let mut prefix_length = 0;
     let mut expected: Option<(bool, usize)> = None;
     let mut trailers = HeaderMap::new();
+
     while let Some(frame) = body.frame().await? {
         let mut data = match frame.into_data() {
             Ok(data) => data,
@@ -147,6 +149,7 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
                 continue;
             }
         };
+
         if expected.is_none() {
             // The prefix can be split across frames.
             let part = data.split_to(data.len().min(PREFIX - prefix_length));
@@ -156,12 +159,14 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
                 expected = Some(parse_prefix(&prefix, limit)?);
             }
         }
+
         let Some((compressed, length)) = expected else {
             continue;
         };
         if buffer.len() + data.len() > length {
             return Err(MORE_THAN_ONE);
         }
+
         // A message that arrives in one frame is not copied.
         let bytes = if data.len() == length {
             admit(length as u64).map_err(body::BodyError::from)?;
@@ -173,8 +178,9 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
             }
             buffer.freeze()
         };
-        return finish(body, GrpcMessage { compressed, bytes }).await;
+        return read_trailers(body, GrpcMessage { compressed, bytes }).await;
     }
+
     if prefix_length > 0 {
         return Err(GrpcError::Malformed(
             "call ends in the middle of its message",
@@ -185,7 +191,7 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
 
 const MORE_THAN_ONE: GrpcError = GrpcError::Malformed("unary call has more than one message");
 
-async fn finish<B: Body<Data = Bytes> + Unpin>(
+async fn read_trailers<B: Body<Data = Bytes> + Unpin>(
     body: &mut PacedBodyReader<B>,
     message: GrpcMessage,
 ) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
@@ -208,6 +214,7 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), GrpcError> {
     let Some((length, _)) = rest.split_first_chunk() else {
         return Err(GrpcError::Missing);
     };
+
     let length = u32::from_be_bytes(*length);
     if u64::from(length) > limit {
         return Err(body::BodyError::TooLarge { limit }.into());
@@ -356,16 +363,18 @@ pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, GrpcError> {
     let Some(value) = headers.get(TIMEOUT) else {
         return Ok(None);
     };
+
     let value = value.to_str().map_err(|_| INVALID)?;
     let (digits, unit) = value
         .split_at_checked(value.len().wrapping_sub(1))
         .ok_or(INVALID)?;
-    let decimal = (1..=8).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit());
-    let number: u64 = if decimal {
+    let is_decimal = (1..=8).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit());
+    let number: u64 = if is_decimal {
         digits.parse().map_err(|_| INVALID)?
     } else {
         return Err(INVALID);
     };
+
     let timeout = match unit {
         "H" => Duration::from_secs(number * 3600),
         "M" => Duration::from_secs(number * 60),
@@ -399,9 +408,10 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
     if head.status != StatusCode::OK {
         return Err(from_http(head.status));
     }
+
     // A server may send its headers long before the message.
     let mut body = PacedBodyReader::patient(body, timeout);
-    let answer = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
+    let result = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
         // The status follows the message. A success must be reported even if its message is lost,
         // because a retry would duplicate the data.
         Err(GrpcError::Body(body::BodyError::TooLarge { limit })) => {
@@ -409,11 +419,12 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
                 limit,
                 "gRPC response exceeds the size limit; ignoring its message"
             );
-            skip(&mut body).await
+            skip_message(&mut body).await
         }
-        answer => answer,
+        result => result,
     };
-    match answer {
+
+    match result {
         Ok((message, trailers)) => match Status::from_header_map(&trailers) {
             Some(status) if status.code() == Code::Ok => message.ok_or_else(no_message),
             Some(status) => Err(status),
@@ -426,13 +437,13 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
 }
 
 /// Skips to the trailers, and returns them with an empty message.
-async fn skip<B: Body<Data = Bytes> + Unpin>(
+async fn skip_message<B: Body<Data = Bytes> + Unpin>(
     body: &mut PacedBodyReader<B>,
 ) -> Result<(Option<GrpcMessage>, HeaderMap), GrpcError> {
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await? {
-        if let Ok(found) = frame.into_trailers() {
-            trailers = found;
+        if let Ok(received) = frame.into_trailers() {
+            trailers = received;
         }
     }
     let empty = GrpcMessage {
@@ -531,7 +542,7 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_framing_is_reported() {
-        let malformed = |what| Err(GrpcError::Malformed(what));
+        let malformed = |reason| Err(GrpcError::Malformed(reason));
         let cut = malformed("call ends in the middle of its message");
         assert_eq!(read_chunks(&[], 9).await, Err(GrpcError::Missing));
         assert_eq!(read_chunks(&[b"\0\0\0"], 9).await, cut);
@@ -553,14 +564,14 @@ mod tests {
         let too_large = Err(GrpcError::Body(body::BodyError::TooLarge { limit: 9 }));
         for chunks in [&[&b"\0\xff\xff\xff\xff"[..]][..], &[b"\0\0", b"\0\0\x0a"]] {
             let mut admit = |_| panic!("reserved memory");
-            let answer = read(&mut PacedBodyReader::new(data(chunks), None), 9, &mut admit).await;
-            assert_eq!(answer, too_large);
+            let result = read(&mut PacedBodyReader::new(data(chunks), None), 9, &mut admit).await;
+            assert_eq!(result, too_large);
         }
         let none = BudgetExhausted { wanted: 2, free: 0 };
         let mut body = PacedBodyReader::new(data(&[b"\0\0\0\0\x02ab"]), None);
-        let answer = read(&mut body, 9, &mut |_| Err(none)).await;
+        let result = read(&mut body, 9, &mut |_| Err(none)).await;
         assert_eq!(
-            answer,
+            result,
             Err(GrpcError::Body(body::BodyError::Exhausted(none)))
         );
     }

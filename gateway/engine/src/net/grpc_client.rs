@@ -36,10 +36,10 @@ const CODECS: &str = "identity,gzip,zstd,snappy,deflate";
 
 /// Attempts to start a call on a connection that turns out to be closing. This only applies to
 /// calls of which nothing was sent, so it is not a retry.
-const HAND_OVERS: usize = 3;
+const UNSENT_RETRIES_MAX: usize = 3;
 
 /// Backoff between connection attempts with `wait_for_ready`.
-const READY_PAUSE: Duration = Duration::from_millis(200);
+const READY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A gRPC backend. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl From<NoResponseError> for CallError {
 }
 
 impl CallError {
-    fn lost(error: hyper::Error) -> Self {
+    fn connection_lost(error: hyper::Error) -> Self {
         // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
         let advice = if sentence(&error).contains("frame with invalid size") {
             ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port 4317"
@@ -161,7 +161,7 @@ impl GrpcChannel {
         features: &mut Option<ReceiverFeatures>,
     ) -> Result<Bytes, CallError> {
         let mut request = self.request(call)?;
-        let mut hand_overs = 0;
+        let mut retries = 0;
         let (response, lease, attempt, _registered) = loop {
             let mut lease = self.lease().await?;
             let attempt = lease.failures.attempt();
@@ -169,29 +169,31 @@ impl GrpcChannel {
             match lease.sender.try_send_request(request).await {
                 Ok(response) => break (response, lease, attempt, registered),
                 Err(mut error) => match error.take_message() {
-                    Some(unsent) if hand_overs < HAND_OVERS => request = unsent,
-                    _ => return Err(CallError::lost(error.into_error())),
+                    Some(unsent) if retries < UNSENT_RETRIES_MAX => request = unsent,
+                    _ => return Err(CallError::connection_lost(error.into_error())),
                 },
             }
-            hand_overs += 1;
+            retries += 1;
         };
+
         *features = ReceiverFeatures::parse(response.headers());
         let encoding = response.headers().get(grpc::ENCODING).cloned();
-        let answer = grpc::read_response(response, RESPONSE_BYTES_MAX as u64, None).await;
-        attempt.answered();
-        let status = answer.as_ref().err().map(Status::code);
+        let result = grpc::read_response(response, RESPONSE_BYTES_MAX as u64, None).await;
+        attempt.complete();
+        let status = result.as_ref().err().map(Status::code);
         lease
             .failures
             .count(status.is_some_and(is_grpc_server_specific));
-        let message = answer?;
-        Ok(plain(message, encoding))
+
+        let message = result?;
+        Ok(decompress_message(message, encoding))
     }
 
     async fn lease(&self) -> Result<peers::CallLease, CallError> {
         loop {
             match self.shared.peers.lease().await {
                 Ok(lease) => return Ok(lease),
-                Err(_) if self.shared.wait_for_ready => sleep(READY_PAUSE).await,
+                Err(_) if self.shared.wait_for_ready => sleep(READY_BACKOFF).await,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -202,11 +204,13 @@ impl GrpcChannel {
         let mut parts = self.shared.base.clone().into_parts();
         parts.path_and_query = Some(call.path);
         let uri = Uri::from_parts(parts).map_err(NoResponseError::invalid_request)?;
+
         let mut request = Request::new(message);
         *request.method_mut() = http::Method::POST;
         *request.version_mut() = Version::HTTP_2;
         *request.uri_mut() = uri;
         *request.headers_mut() = call.headers;
+
         let headers = request.headers_mut();
         let agent = HeaderValue::from_static(USER_AGENT);
         headers.entry(header::USER_AGENT).or_insert(agent);
@@ -216,6 +220,7 @@ impl GrpcChannel {
         if call.timeout < Duration::MAX {
             headers.insert(grpc::TIMEOUT, timeout_header(call.timeout));
         }
+
         match call.codec.grpc_encoding() {
             Some("identity") => {}
             Some(name) => _ = headers.insert(grpc::ENCODING, HeaderValue::from_static(name)),
@@ -241,7 +246,7 @@ fn timeout_header(limit: Duration) -> HeaderValue {
 
 /// Decompresses a response message. The call has succeeded, so an unreadable message is treated as
 /// empty.
-fn plain(message: grpc::GrpcMessage, encoding: Option<HeaderValue>) -> Bytes {
+fn decompress_message(message: grpc::GrpcMessage, encoding: Option<HeaderValue>) -> Bytes {
     if !message.compressed {
         return message.bytes;
     }
@@ -266,6 +271,7 @@ impl GrpcRequestBody {
         let length = length.map_err(|_| {
             NoResponseError::invalid_request("a gRPC message cannot be longer than 4 GiB")
         })?;
+
         let flag = u8::from(codec != Codec::Identity);
         let mut parts = BufferChain::default();
         parts.push([flag].into_iter().chain(length.to_be_bytes()).collect());
@@ -315,17 +321,17 @@ mod tests {
         tokio::spawn(async move {
             for number in 0.. {
                 let (stream, _) = listener.accept().await.unwrap();
-                let answer = service_fn(move |_| async move {
+                let response = service_fn(move |_| async move {
                     if number == 0 {
                         pending::<()>().await;
                     }
-                    let answer = Response::builder()
+                    let response = Response::builder()
                         .header(header::CONTENT_TYPE, "application/grpc")
                         .header("grpc-status", "9");
-                    Ok::<_, Infallible>(answer.body(Empty::<Bytes>::new()).unwrap())
+                    Ok::<_, Infallible>(response.body(Empty::<Bytes>::new()).unwrap())
                 });
                 let server = http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(stream), answer));
+                tokio::spawn(server.serve_connection(TokioIo::new(stream), response));
             }
         });
         format!("http://{address}").parse().unwrap()

@@ -75,6 +75,7 @@ async fn respond(
             grpc::encoding(&call.head.headers)?.decompress(&message.bytes, REQUEST_BYTES_MAX);
         message.bytes = plain.map_err(|error| grpc::invalid(&error.to_string()))?;
     }
+
     let mut request = tonic_adapter::request(message.bytes);
     *request.uri_mut() = call.head.uri.clone();
     let Ok(response) = server.call(request).await;
@@ -128,12 +129,14 @@ impl Health for PortHealth {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let current = self.status(&request.get_ref().service);
-        let (shutdown, stop) = (self.shutdown.clone(), self.stop.clone());
+        let shutdown = self.shutdown.clone();
+        let stop = self.stop.clone();
         let change = stream::once(async move {
             stop.run_until_cancelled(shutdown.cancelled()).await;
             let has_changed = current == ServingStatus::Serving && shutdown.is_cancelled();
             has_changed.then_some(ServingStatus::NotServing)
         });
+
         // Clients restart a watch as soon as it ends, so it stays open until the server stops.
         let end = stream::once(self.stop.clone().cancelled_owned()).map(|()| None);
         let statuses = stream::iter([Some(current)]).chain(change).chain(end);

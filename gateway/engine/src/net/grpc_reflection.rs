@@ -39,6 +39,7 @@ impl GrpcReflection {
                 .copied()
                 .fold(builder, Builder::with_service_name)
         };
+
         let stable = builder(v1::server_reflection_server::SERVICE_NAME)
             .build_v1()?
             .accept_compressed(Gzip)

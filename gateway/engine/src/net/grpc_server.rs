@@ -111,9 +111,9 @@ impl<S: GrpcMethodService> ErasedGrpcService for S {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let response = {
-                let mut answer = pin!(self.respond(&mut call));
+                let mut responding = pin!(self.respond(&mut call));
                 // Reset streams do not count towards the stream limit, so their work must be cancelled.
-                poll_fn(|context| match answer.as_mut().poll(context) {
+                poll_fn(|context| match responding.as_mut().poll(context) {
                     Poll::Ready(response) => Poll::Ready(Some(response)),
                     Poll::Pending => respond.poll_reset(context).map(|_| None),
                 })
@@ -122,13 +122,14 @@ impl<S: GrpcMethodService> ErasedGrpcService for S {
             let Some(response) = response else {
                 return;
             };
+
             let sent = if response.body().stream.is_some() {
                 // A health watch needs no credentials and has no end, so it must not protect its
                 // connection from the idle timeout or from eviction.
                 drop(in_flight);
                 Box::pin(send_stream(&mut respond, response, &call.connection)).await
             } else {
-                send(&mut respond, response)
+                send_unary(&mut respond, response)
             };
             if let Err(error) = sent {
                 tracing::debug!(%error, "call ended before its response was sent");
@@ -148,6 +149,7 @@ async fn send_stream(
         respond.send_reset(Reason::ENHANCE_YOUR_CALM);
         return Ok(());
     };
+
     let (head, mut body) = response.into_parts();
     let mut stream = respond.send_response(Response::from_parts(head, ()), false)?;
     loop {
@@ -160,6 +162,7 @@ async fn send_stream(
             Ok(data) => data,
             Err(frame) => return stream.send_trailers(frame.into_trailers().unwrap_or_default()),
         };
+
         stream.reserve_capacity(1);
         let writable = poll_fn(|context| {
             while stream.capacity() == 0 {
@@ -174,13 +177,14 @@ async fn send_stream(
         }
         stream.send_data(data, false)?;
     }
+
     stream.send_reset(Reason::CANCEL);
     Ok(())
 }
 
 /// h2 buffers what exceeds the client's flow-control window, and the stream counts towards the
 /// limit until it is sent.
-fn send(
+fn send_unary(
     respond: &mut SendResponse<Bytes>,
     response: Response<GrpcResponseBody>,
 ) -> Result<(), h2::Error> {
@@ -233,6 +237,7 @@ impl<'a> GrpcConnection<'a> {
         if let Some(bytes) = limits.write_buffer {
             builder.max_send_buffer_size(bytes.min(u32::MAX as usize));
         }
+
         Self {
             limits,
             service,
@@ -268,9 +273,11 @@ impl Future for GrpcConnection<'_> {
             });
             this.state = HandshakeState::Open(Box::new(opened));
         };
+
         if std::mem::take(&mut this.is_shutdown_due) {
             connection.graceful_shutdown();
         }
+
         while let Poll::Ready(accepted) = connection.poll_accept(context) {
             let Some((request, respond)) = accepted.transpose()? else {
                 return Poll::Ready(Ok(()));
@@ -285,14 +292,16 @@ impl Future for GrpcConnection<'_> {
             if let Some(certificate) = this.activity.certificate.get() {
                 call.head.extensions.insert(certificate.clone());
             }
-            let (service, in_flight) = (this.service.clone(), this.activity.begin());
+            let service = this.service.clone();
+            let in_flight = this.activity.begin();
             this.executor
                 .execute(service.handle(call, respond, in_flight));
         }
+
         // This comes after reading, so that a process that was suspended sees a pending ping
         // response first.
         let keepalive = this.keepalive.as_mut();
-        ready!(keepalive.map_or(Poll::Pending, |pings| pings.poll_gone(context)));
+        ready!(keepalive.map_or(Poll::Pending, |pings| pings.poll_timeout(context)));
         tracing::debug!("client did not respond to keepalive pings");
         // Send GOAWAY only if that does not block.
         connection.abrupt_shutdown(Reason::NO_ERROR);

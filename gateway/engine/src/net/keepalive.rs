@@ -21,7 +21,7 @@ pub(super) struct KeepalivePinger {
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
     /// When the outstanding ping was sent.
-    sent: Option<Instant>,
+    ping_sent_at: Option<Instant>,
 }
 
 impl KeepalivePinger {
@@ -38,29 +38,36 @@ impl KeepalivePinger {
             interval,
             timeout,
             timer: Box::pin(sleep(interval)),
-            sent: None,
+            ping_sent_at: None,
         }
     }
 
     /// Completes when the client is considered dead.
-    pub(super) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_timeout(&mut self, context: &mut Context<'_>) -> Poll<()> {
         loop {
-            if self.sent.is_some() && self.pings.poll_pong(context).is_ready() {
-                self.sent = None;
+            if self.ping_sent_at.is_some() && self.pings.poll_pong(context).is_ready() {
+                self.ping_sent_at = None;
                 self.timer.set(sleep(self.interval));
             }
+
             ready!(self.timer.as_mut().poll(context));
             let last_received = self.activity.last_received();
-            if self.sent.take().is_some_and(|sent| last_received <= sent) {
+            if self
+                .ping_sent_at
+                .take()
+                .is_some_and(|ping_sent_at| last_received <= ping_sent_at)
+            {
                 return Poll::Ready(());
             }
-            let mut rest = self.interval.saturating_sub(last_received.elapsed());
-            if rest.is_zero() {
+
+            let mut delay = self.interval.saturating_sub(last_received.elapsed());
+            if delay.is_zero() {
                 // This fails if an earlier ping is outstanding, which then serves the same purpose.
                 let _ = self.pings.send_ping(Ping::opaque());
-                (self.sent, rest) = (Some(Instant::now()), self.timeout);
+                self.ping_sent_at = Some(Instant::now());
+                delay = self.timeout;
             }
-            self.timer.set(sleep(rest));
+            self.timer.set(sleep(delay));
         }
     }
 }

@@ -37,60 +37,63 @@ type Header = [u8; HEADER];
 
 pub(super) struct LargeFrameLimiter {
     /// Maximum size of a normal frame.
-    usual: u32,
+    frame_size: u32,
     permits: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
     /// Bytes until the next header.
-    left: usize,
+    remaining: usize,
     /// The header for the remainder of a frame that is being split.
     rest: Option<Header>,
-    /// A header that arrived in pieces or was synthesized. `have` is the number of bytes received
+    /// A header that arrived in pieces or was synthesized. `header_filled` is the number of bytes received
     /// of an incomplete one, and `unread` the number still to be passed on.
     header: Header,
-    have: usize,
+    header_filled: usize,
     unread: usize,
 }
 
 impl LargeFrameLimiter {
     /// Creates the state for a new connection.
-    pub(super) fn new(usual: u32, permits: Arc<Semaphore>) -> Self {
+    pub(super) fn new(frame_size: u32, permits: Arc<Semaphore>) -> Self {
         Self {
-            usual,
+            frame_size,
             permits,
             permit: None,
-            left: PREFACE,
+            remaining: PREFACE,
             rest: None,
             header: [0; HEADER],
-            have: 0,
+            header_filled: 0,
             unread: 0,
         }
     }
 
     /// Rewrites the headers in received bytes, and returns how many bytes can be passed on now.
-    fn walk(&mut self, bytes: &mut [u8]) -> usize {
-        let mut at = 0;
+    fn scan_frames(&mut self, bytes: &mut [u8]) -> usize {
+        let mut offset = 0;
         loop {
-            let passed = self.left.min(bytes.len() - at);
-            (self.left, at) = (self.left - passed, at + passed);
-            let Some(header) = bytes[at..].first_chunk_mut() else {
-                self.have = bytes.len() - at;
-                self.header[..self.have].copy_from_slice(&bytes[at..]);
-                return at;
+            let passed = self.remaining.min(bytes.len() - offset);
+            self.remaining = self.remaining - passed;
+            offset = offset + passed;
+            let Some(header) = bytes[offset..].first_chunk_mut() else {
+                self.header_filled = bytes.len() - offset;
+                self.header[..self.header_filled].copy_from_slice(&bytes[offset..]);
+                return offset;
             };
             *header = self.begin(*header);
-            at += HEADER;
+            offset += HEADER;
         }
     }
 
     /// Returns the header to pass on in place of the client's.
     fn begin(&mut self, header: Header) -> Header {
-        let (length, [_, _, _, kind, flags, ..]) = (length(header), header);
-        self.left = length as usize;
-        if length <= self.usual || length > FRAME_MAX || self.has_permit() {
+        let length = length(header);
+        let [_, _, _, kind, flags, ..] = header;
+        self.remaining = length as usize;
+        if length <= self.frame_size || length > FRAME_MAX || self.has_permit() {
             return header;
         }
+
         if kind == TYPE_DATA && flags & FLAG_PADDED == 0 {
-            self.cut(header)
+            self.split_frame(header)
         } else {
             // No known client sends such a frame. h2 closes the connection with FRAME_SIZE_ERROR.
             with_length(header, FRAME_MAX + 1)
@@ -105,9 +108,10 @@ impl LargeFrameLimiter {
     }
 
     /// Returns the header of the first part of a frame.
-    fn cut(&mut self, mut header: Header) -> Header {
-        let (length, first) = (length(header), length(header).min(self.usual));
-        self.left = first as usize;
+    fn split_frame(&mut self, mut header: Header) -> Header {
+        let length = length(header);
+        let first = length.min(self.frame_size);
+        self.remaining = first as usize;
         if length > first {
             self.rest = Some(with_length(header, length - first));
             header[4] &= !FLAG_END_STREAM;
@@ -129,27 +133,30 @@ impl ReadFilter for LargeFrameLimiter {
                 let length = self.unread.min(buffer.remaining());
                 buffer.put_slice(&self.header[HEADER - self.unread..][..length]);
                 self.unread -= length;
-            } else if let Some(rest) = self.rest.take_if(|_| self.left == 0) {
-                (self.header, self.unread) = (self.cut(rest), HEADER);
-            } else if self.have == HEADER {
-                (self.header, self.have, self.unread) = (self.begin(self.header), 0, HEADER);
-            } else if self.have > 0 {
-                let mut missing = ReadBuf::new(&mut self.header[self.have..]);
+            } else if let Some(rest) = self.rest.take_if(|_| self.remaining == 0) {
+                self.header = self.split_frame(rest);
+                self.unread = HEADER;
+            } else if self.header_filled == HEADER {
+                self.header = self.begin(self.header);
+                self.header_filled = 0;
+                self.unread = HEADER;
+            } else if self.header_filled > 0 {
+                let mut missing = ReadBuf::new(&mut self.header[self.header_filled..]);
                 ready!(Pin::new(&mut *stream).poll_read(context, &mut missing))?;
                 match missing.filled().len() {
                     0 => break,
-                    length => self.have += length,
+                    length => self.header_filled += length,
                 }
             } else {
                 // Do not read past a position where a header may have to be inserted.
-                let beyond = self.rest.map_or(self.usual, |_| 0);
-                let mut stream = (&mut *stream).take(self.left as u64 + u64::from(beyond));
+                let beyond = self.rest.map_or(self.frame_size, |_| 0);
+                let mut stream = (&mut *stream).take(self.remaining as u64 + u64::from(beyond));
                 ready!(Pin::new(&mut stream).poll_read(context, buffer))?;
-                let shown = match &mut buffer.filled_mut()[before..] {
+                let visible_bytes = match &mut buffer.filled_mut()[before..] {
                     [] => break,
-                    bytes => self.walk(bytes),
+                    bytes => self.scan_frames(bytes),
                 };
-                buffer.set_filled(before + shown);
+                buffer.set_filled(before + visible_bytes);
             }
         }
         Poll::Ready(Ok(()))
@@ -184,7 +191,8 @@ mod tests {
 
     /// Reads `bytes` of payload and returns the lengths of the frames.
     async fn lengths(stream: &mut (impl AsyncRead + Unpin), mut bytes: u32) -> Vec<u32> {
-        let (mut lengths, mut header) = (Vec::new(), [0; HEADER]);
+        let mut lengths = Vec::new();
+        let mut header = [0; HEADER];
         while bytes > 0 {
             stream.read_exact(&mut header).await.unwrap();
             let mut payload = vec![0; length(header) as usize];
@@ -200,7 +208,8 @@ mod tests {
         for seed in 0..300 {
             let mut random = StdRng::seed_from_u64(seed);
             let permits = seed as usize % 2;
-            let (mut sent, mut wanted) = (vec![0xff; PREFACE], vec![0xff; PREFACE]);
+            let mut sent = vec![0xff; PREFACE];
+            let mut wanted = vec![0xff; PREFACE];
             for stream in 0..20 {
                 let length = [0, 1, 99, 100, 101, 200, 201, 777][random.random_range(0..8)];
                 let payload: Vec<u8> = (0..length).map(|_| random.random()).collect();
@@ -218,9 +227,11 @@ mod tests {
                     wanted.extend(frame(TYPE_DATA, flags, stream, piece));
                 }
             }
-            let (longest, most_room) = (1 << (seed / 2 % 12), 1 << (seed / 24));
+            let longest = 1 << (seed / 2 % 12);
+            let most_room = 1 << (seed / 24);
             let pieces = ChunkedStream::new(&sent, || random.random_range(1..=longest));
-            let (mut stream, mut got) = (frames(permits).over(pieces), Vec::new());
+            let mut stream = frames(permits).over(pieces);
+            let mut got = Vec::new();
             loop {
                 let mut room = vec![0; random.random_range(1..=most_room)];
                 match stream.read(&mut room).await.unwrap() {
@@ -252,11 +263,15 @@ mod tests {
     #[tokio::test]
     async fn unsplittable_frames_need_a_permit() {
         for (kind, flags) in [(TYPE_DATA, FLAG_PADDED), (1, 0), (0x42, 0)] {
-            for (permits, shown) in [(0, FRAME_MAX + 1), (1, 150)] {
+            for (permits, visible_bytes) in [(0, FRAME_MAX + 1), (1, 150)] {
                 let sent = [vec![0; PREFACE], frame(kind, flags, 1, &[7; 150])].concat();
-                let (mut stream, mut got) = (frames(permits).over(&sent[..]), Vec::new());
+                let mut stream = frames(permits).over(&sent[..]);
+                let mut got = Vec::new();
                 stream.read_to_end(&mut got).await.unwrap();
-                assert_eq!(length(*got[PREFACE..].first_chunk().unwrap()), shown);
+                assert_eq!(
+                    length(*got[PREFACE..].first_chunk().unwrap()),
+                    visible_bytes
+                );
             }
         }
     }

@@ -36,24 +36,24 @@ pub(super) struct ConnectionLifetime<'a> {
     limits: &'a ServerLimits,
     activity: &'a ConnectionActivity,
     /// When the connection reaches its maximum age.
-    old: Option<Instant>,
+    expires_at: Option<Instant>,
     /// When the connection is closed forcibly, once a graceful shutdown has started.
     deadline: Option<Instant>,
-    asked: bool,
+    shutdown_requested: bool,
     stopping: bool,
 }
 
 impl<'a> ConnectionLifetime<'a> {
     pub(super) fn new(limits: &'a ServerLimits, activity: &'a ConnectionActivity) -> Self {
         // Jitter keeps clients that connected together from reconnecting together.
-        let spread = rand::random_range(0.9..1.1);
-        let old = limits.age.map(|age| activity.opened + age.mul_f64(spread));
+        let jitter = rand::random_range(0.9..1.1);
+        let expires_at = limits.age.map(|age| activity.opened + age.mul_f64(jitter));
         Self {
             limits,
             activity,
-            old,
+            expires_at,
             deadline: None,
-            asked: false,
+            shutdown_requested: false,
             stopping: false,
         }
     }
@@ -76,13 +76,14 @@ impl<'a> ConnectionLifetime<'a> {
         if let Some(deadline) = self.deadline {
             return deadline;
         }
-        if self.asked {
+        if self.shutdown_requested {
             return far;
         }
         if !self.limits.keep_alive && self.activity.requests() > 0 {
             return Instant::now() + AFTER_ONE;
         }
-        let silent = if self.activity.is_silent() {
+
+        let idle_deadline = if self.activity.is_silent() {
             // There is no notification for the first request, which starts the idle timeout.
             let idle = self.limits.idle_timeout.unwrap_or(FAR).min(FAR);
             (self.activity.opened + self.limits.header_timeout).min(Instant::now() + idle)
@@ -93,40 +94,50 @@ impl<'a> ConnectionLifetime<'a> {
                 Some(idle) => self.activity.last() + idle,
             }
         };
-        self.old.map_or(silent, |old| old.min(silent))
+        self.expires_at
+            .map_or(idle_deadline, |expires_at| expires_at.min(idle_deadline))
     }
 
     pub(super) fn verdict(&mut self) -> LifetimeAction {
         let now = Instant::now();
         if let Some(deadline) = self.deadline {
-            return match (now >= deadline, self.asked) {
+            return match (now >= deadline, self.shutdown_requested) {
                 (true, _) => LifetimeAction::Close,
                 (false, _) if self.awaits_first(now) => LifetimeAction::Stay,
                 (false, true) => LifetimeAction::Stay,
-                (false, false) => self.leave(),
+                (false, false) => self.request_shutdown(),
             };
         }
-        if self.asked {
+
+        if self.shutdown_requested {
             return LifetimeAction::Stay;
         }
         if self.activity.is_silent() && now >= self.activity.opened + self.limits.header_timeout {
             return LifetimeAction::Close;
         }
+
         if !self.limits.keep_alive && self.activity.answered() > 0 {
             self.deadline = Some(now + DRAIN);
-            return self.leave();
+            return self.request_shutdown();
         }
-        if self.old.take_if(|old| now >= *old).is_some() && !self.activity.expire_http1() {
+
+        if self
+            .expires_at
+            .take_if(|expires_at| now >= *expires_at)
+            .is_some()
+            && !self.activity.expire_http1()
+        {
             self.deadline = self.limits.age_grace.map(|grace| now + grace);
-            return self.leave();
+            return self.request_shutdown();
         }
+
         let idle = self
             .limits
             .idle_timeout
             .is_some_and(|idle| now >= self.activity.last() + idle);
         if idle && self.activity.in_flight() == 0 && !self.activity.is_silent() {
             self.deadline = Some(now + DRAIN);
-            return self.leave();
+            return self.request_shutdown();
         }
         LifetimeAction::Stay
     }
@@ -134,12 +145,15 @@ impl<'a> ConnectionLifetime<'a> {
     /// Whether the server is stopping and the first request may still be in transit.
     fn awaits_first(&self, now: Instant) -> bool {
         let stopped = self.deadline.map(|deadline| deadline - DRAIN);
-        let patience = stopped.is_some_and(|stopped| now < stopped + FIRST_REQUEST);
-        self.stopping && !self.asked && self.activity.requests() == 0 && patience
+        let is_within_grace = stopped.is_some_and(|stopped| now < stopped + FIRST_REQUEST);
+        self.stopping
+            && !self.shutdown_requested
+            && self.activity.requests() == 0
+            && is_within_grace
     }
 
-    fn leave(&mut self) -> LifetimeAction {
-        self.asked = true;
+    fn request_shutdown(&mut self) -> LifetimeAction {
+        self.shutdown_requested = true;
         LifetimeAction::Leave
     }
 }

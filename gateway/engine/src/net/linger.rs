@@ -35,7 +35,7 @@ const PIECE_BYTES: usize = 16 << 10;
 pub(super) struct LingeringStream<S> {
     stream: S,
     /// When data last arrived.
-    heard: Instant,
+    last_read_at: Instant,
     end: Option<LingerDeadlines>,
 }
 
@@ -50,7 +50,7 @@ impl<S> LingeringStream<S> {
     pub(super) fn new(stream: S) -> Self {
         Self {
             stream,
-            heard: Instant::now(),
+            last_read_at: Instant::now(),
             end: None,
         }
     }
@@ -58,18 +58,20 @@ impl<S> LingeringStream<S> {
 
 impl<S: AsyncRead + Unpin> LingeringStream<S> {
     /// Discards input until the client closes, becomes idle or runs out of time.
-    fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_discard(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(end) = &mut self.end else {
             return Poll::Ready(());
         };
-        let mut piece = [0; PIECE_BYTES];
+
+        let mut scratch = [0; PIECE_BYTES];
         loop {
-            let mut piece = ReadBuf::new(&mut piece);
-            match Pin::new(&mut self.stream).poll_read(context, &mut piece) {
-                Poll::Ready(Ok(())) if !piece.filled().is_empty() => {}
+            let mut scratch = ReadBuf::new(&mut scratch);
+            match Pin::new(&mut self.stream).poll_read(context, &mut scratch) {
+                Poll::Ready(Ok(())) if !scratch.filled().is_empty() => {}
                 Poll::Ready(_) => return Poll::Ready(()),
                 Poll::Pending => return end.silence.as_mut().poll(context),
             }
+
             let now = Instant::now();
             if now >= end.latest {
                 return Poll::Ready(());
@@ -88,7 +90,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LingeringStream<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if buffer.filled().len() > before {
-            self.heard = Instant::now();
+            self.last_read_at = Instant::now();
         }
         read
     }
@@ -123,7 +125,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         if self.end.is_none() {
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
             let now = Instant::now();
-            if now.duration_since(self.heard) > JUST_NOW {
+            if now.duration_since(self.last_read_at) > JUST_NOW {
                 return Poll::Ready(Ok(()));
             }
             self.end = Some(LingerDeadlines {
@@ -131,7 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
                 silence: Box::pin(sleep_until(now + SILENCE)),
             });
         }
-        self.poll_rest(context).map(Ok)
+        self.poll_discard(context).map(Ok)
     }
 }
 
@@ -153,19 +155,19 @@ mod tests {
                 client.write_all(&[0; 4096]).await.unwrap();
                 tokio::time::sleep(SILENCE / 2).await;
             }
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.unwrap();
-            answer
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            response
         };
-        let began = Instant::now();
-        let (ended, answer) = tokio::join!(
+        let started_at = Instant::now();
+        let (ended, response) = tokio::join!(
             async {
                 server.shutdown().await.unwrap();
-                began.elapsed()
+                started_at.elapsed()
             },
             sends
         );
-        assert_eq!(answer, "refused");
+        assert_eq!(response, "refused");
         assert!(
             (LINGER_MAX..LINGER_MAX + SILENCE).contains(&ended),
             "{ended:?}"
@@ -177,8 +179,8 @@ mod tests {
         let (_client, server) = duplex(1024);
         let mut server = LingeringStream::new(server);
         tokio::time::sleep(JUST_NOW * 2).await;
-        let began = Instant::now();
+        let started_at = Instant::now();
         server.shutdown().await.unwrap();
-        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_eq!(started_at.elapsed(), Duration::ZERO);
     }
 }

@@ -193,23 +193,26 @@ impl ListenerRegistry {
     /// A message that names the address and the fix.
     #[boxed]
     pub async fn open(&self, address: &ListenAddress) -> Result<Listener, ListenError> {
-        let patience = Instant::now() + self.handover;
-        let kept = loop {
+        let deadline = Instant::now() + self.handover;
+        let idle_socket = loop {
             match self.claim(address) {
-                Err(_) if Instant::now() < patience => sleep(RETRY_INTERVAL).await,
-                taken => break taken?,
+                Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                claimed => break claimed?,
             }
         };
-        let (address, registry) = (address.clone(), self.clone());
+
+        let address = address.clone();
+        let registry = self.clone();
         // Created before the socket, so that dropping it frees the address if binding fails.
         let mut listener = Listener {
-            socket: kept,
+            socket: idle_socket,
             address,
             registry,
         };
+
         while listener.socket.is_none() {
             match BoundSocket::bind(&listener.address).await {
-                Err(_) if self.make_room(&listener.address, patience) => {
+                Err(_) if self.release_conflicts(&listener.address, deadline) => {
                     sleep(RETRY_INTERVAL).await
                 }
                 bound => {
@@ -247,31 +250,33 @@ impl ListenerRegistry {
 
     /// Closes idle sockets with the same port and another host, as after a reload from `127.0.0.1`
     /// to `0.0.0.0`. Returns whether binding is worth retrying.
-    fn make_room(&self, wanted: &ListenAddress, patience: Instant) -> bool {
-        let mut may_work = false;
+    fn release_conflicts(&self, requested: &ListenAddress, deadline: Instant) -> bool {
+        let mut should_retry = false;
         self.lock().retain(|address, slot| {
-            let is_rival = address != wanted && address.shares_port(wanted);
+            let is_conflict = address != requested && address.shares_port(requested);
             let is_idle = matches!(slot, ListenerSlot::Idle(..));
-            may_work |= is_rival && (is_idle || Instant::now() < patience);
-            !(is_rival && is_idle)
+            should_retry |= is_conflict && (is_idle || Instant::now() < deadline);
+            !(is_conflict && is_idle)
         });
-        may_work
+        should_retry
     }
 
-    fn give_back(&self, address: ListenAddress, socket: BoundSocket) {
+    fn park_socket(&self, address: ListenAddress, socket: BoundSocket) {
         // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
             return self.forget(&address);
         };
-        let (registry, waiting) = (self.clone(), address.clone());
+
+        let registry = self.clone();
+        let parked_address = address.clone();
         // Lock first, so that the task finds its socket in the map.
         let mut slots = self.lock();
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
             let mut slots = registry.lock();
-            if matches!(slots.get(&waiting), Some(ListenerSlot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
-                slots.remove(&waiting);
+            if matches!(slots.get(&parked_address), Some(ListenerSlot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
+                slots.remove(&parked_address);
             }
         });
         slots.insert(
@@ -346,7 +351,7 @@ impl Listener {
     }
 
     pub(super) fn metrics(&self) -> ConnectionMetrics {
-        self.registry.metrics.of(&self.address)
+        self.registry.metrics.for_listener(&self.address)
     }
 
     fn socket(&self) -> &BoundSocket {
@@ -359,7 +364,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         match self.socket.take() {
-            Some(socket) => self.registry.give_back(self.address.clone(), socket),
+            Some(socket) => self.registry.park_socket(self.address.clone(), socket),
             None => self.registry.forget(&self.address),
         }
     }
@@ -392,13 +397,15 @@ impl BoundSocket {
             source,
         };
         match address {
-            ListenAddress::Tcp(endpoint) | ListenAddress::Tcp4(endpoint) => {
-                bind(endpoint, matches!(address, ListenAddress::Tcp4(_)), listen)
-                    .await
-                    .map(Self::Tcp)
-                    .map_err(failed)
-            }
-            ListenAddress::Udp(endpoint) => bind(endpoint, false, receive)
+            ListenAddress::Tcp(endpoint) | ListenAddress::Tcp4(endpoint) => bind(
+                endpoint,
+                matches!(address, ListenAddress::Tcp4(_)),
+                bind_tcp,
+            )
+            .await
+            .map(Self::Tcp)
+            .map_err(failed),
+            ListenAddress::Udp(endpoint) => bind(endpoint, false, bind_udp)
                 .await
                 .map(Self::Udp)
                 .map_err(failed),
@@ -418,13 +425,14 @@ impl BoundSocket {
 async fn bind<S>(
     endpoint: &str,
     ipv4_only: bool,
-    on: impl Fn(SocketAddr) -> io::Result<S>,
+    bind_one: impl Fn(SocketAddr) -> io::Result<S>,
 ) -> io::Result<S> {
     let wildcard = endpoint.strip_prefix(':').map(u16::from_str);
     let mut candidates: Vec<SocketAddr> = match wildcard {
         Some(Ok(port)) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
         _ => tokio::net::lookup_host(endpoint).await?.collect(),
     };
+
     // As in Go, every wildcard address accepts both IPv4 and IPv6. A host without IPv6 falls back
     // to IPv4.
     if let [only] = candidates[..]
@@ -434,24 +442,25 @@ async fn bind<S>(
         candidates = hosts.map(|host| (host, only.port()).into()).into();
     }
     candidates.retain(|candidate| !ipv4_only || candidate.is_ipv4());
-    let mut last = io::Error::new(
+
+    let mut last_error = io::Error::new(
         io::ErrorKind::NotFound,
         "the host name resolves to no addresses",
     );
     for candidate in candidates {
-        match on(candidate) {
+        match bind_one(candidate) {
             Ok(socket) => return Ok(socket),
             // Falling back to IPv4 would leave IPv6 clients talking to the other process.
             Err(error) if is_dual_stack(candidate) && error.kind() == io::ErrorKind::AddrInUse => {
                 return Err(error);
             }
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
@@ -465,7 +474,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-fn receive(address: SocketAddr) -> io::Result<UdpSocket> {
+fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     if is_dual_stack(address) {
         socket.set_only_v6(false)?;
@@ -649,8 +658,8 @@ mod tests {
 
     #[tokio::test]
     async fn errors_name_the_address_and_the_fix() {
-        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = taken.local_addr().unwrap().to_string();
+        let claimed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = claimed.local_addr().unwrap().to_string();
         let address = ListenAddress::new("tcp", &endpoint).unwrap();
         let listeners = ListenerRegistry::default();
         let error = listeners.open(&address).await.unwrap_err().to_string();
@@ -659,7 +668,7 @@ mod tests {
             "{error}"
         );
         // A failed attempt does not keep the address reserved.
-        drop(taken);
+        drop(claimed);
         assert!(listeners.open(&address).await.is_ok());
         let elsewhere = ListenAddress::new("tcp", "192.0.2.1:4317").unwrap();
         let error = listeners.open(&elsewhere).await.unwrap_err().to_string();

@@ -82,7 +82,8 @@ impl BufferRegistry {
         if slice.len() < SHARED_MIN {
             return None;
         }
-        let (parts, address) = (self.parts(), slice.as_ptr().addr());
+        let parts = self.parts();
+        let address = slice.as_ptr().addr();
         let (begin, part) = parts.range(..=address).next_back()?;
         (address + slice.len() <= begin + part.len()).then(|| part.slice_ref(slice))
     }
@@ -114,7 +115,8 @@ mod tests {
     fn parts_are_read_as_one_in_steps_of_any_size() {
         let all = ["ab", "", "c", "defg", ""].map(Bytes::from);
         for step in 1..=7 {
-            let (mut parts, mut read) = (parts(&all), Vec::new());
+            let mut parts = parts(&all);
+            let mut read = Vec::new();
             while parts.has_remaining() {
                 let mut slices = [IoSlice::new(&[]); 2];
                 let count = parts.chunks_vectored(&mut slices);
@@ -129,10 +131,8 @@ mod tests {
 
     #[test]
     fn only_slices_of_registered_parts_are_shared() {
-        let (registry, all) = (
-            BufferRegistry::default(),
-            Bytes::from(vec![1; 4 * SHARED_MIN]),
-        );
+        let registry = BufferRegistry::default();
+        let all = Bytes::from(vec![1; 4 * SHARED_MIN]);
         let eighths = |from: usize, to: usize| &all[from * SHARED_MIN / 2..to * SHARED_MIN / 2];
         let registered = registry.register(&parts(&[all.slice_ref(eighths(2, 6))]));
         let shared = registry.share(eighths(3, 6)).unwrap();

@@ -106,7 +106,7 @@ pub(super) struct BackendAddresses {
     /// How often the backend has sent `too_many_pings`. Each time doubles the ping interval.
     ping_backoffs: Arc<AtomicU32>,
     turn: AtomicUsize,
-    known: Mutex<ResolvedPeers>,
+    resolved_peers: Mutex<ResolvedPeers>,
     resolving: tokio::sync::Mutex<()>,
 }
 
@@ -158,7 +158,7 @@ impl BackendAddresses {
             pings: settings.pings,
             ping_backoffs: Arc::default(),
             turn: AtomicUsize::new(0),
-            known: Mutex::default(),
+            resolved_peers: Mutex::default(),
             resolving: tokio::sync::Mutex::default(),
         }
     }
@@ -172,6 +172,7 @@ impl BackendAddresses {
         }
         let now = Instant::now();
         peers.sort_by_key(|peer| lock(&peer.skipped_until).is_some_and(|until| until > now));
+
         let mut failure = None;
         for peer in &peers {
             match self.lease_from(peer).await {
@@ -179,7 +180,8 @@ impl BackendAddresses {
                 Err(error) => failure = Some(error),
             }
         }
-        lock(&self.known).has_failed_since = true;
+
+        lock(&self.resolved_peers).has_failed_since = true;
         Err(failure.expect("a resolved name has at least one peer"))
     }
 
@@ -187,6 +189,7 @@ impl BackendAddresses {
         if let Some(lease) = peer.lease(CALLS_PER_CONNECTION) {
             return Ok(lease);
         }
+
         let _dialling = match peer.dialling.try_lock() {
             Ok(guard) => guard,
             // A dial is in progress: use a busy connection, or wait for the first one.
@@ -195,15 +198,17 @@ impl BackendAddresses {
                 None => peer.dialling.lock().await,
             },
         };
+
         let is_full = lock(&peer.connections).len() >= CONNECTIONS_PER_ADDRESS;
-        let enough = if is_full {
+        let calls_max = if is_full {
             usize::MAX
         } else {
             CALLS_PER_CONNECTION
         };
-        if let Some(lease) = peer.lease(enough) {
+        if let Some(lease) = peer.lease(calls_max) {
             return Ok(lease);
         }
+
         *lock(&peer.skipped_until) = Some(Instant::now() + SKIPPED_FOR);
         match self.connect(peer.address).await {
             Ok(connection) => {
@@ -221,14 +226,17 @@ impl BackendAddresses {
         address: Option<SocketAddr>,
     ) -> Result<PeerConnection, NoResponseError> {
         let stream = self.dialer.dial(&self.destination, address).await?;
-        let (cork, mut subtasks) = (CorkedStream::new(stream), Subtasks::new());
+        let cork = CorkedStream::new(stream);
+        let mut subtasks = Subtasks::new();
         let http2 = self.builder(subtasks.executor());
-        let shaken = http2.handshake(TokioIo::new(cork.clone())).await;
-        let (sender, mut connection) = shaken.map_err(|error| NoResponseError::NoHttp2 {
+        let handshake = http2.handshake(TokioIo::new(cork.clone())).await;
+        let (sender, mut connection) = handshake.map_err(|error| NoResponseError::NoHttp2 {
             destination: self.destination.to_string(),
             source: Arc::new(error),
         })?;
-        let (ping_backoffs, registry) = (self.ping_backoffs.clone(), cork.registry());
+
+        let ping_backoffs = self.ping_backoffs.clone();
+        let registry = cork.registry();
         tokio::spawn(async move {
             let ended = poll_fn(|context| {
                 let polled = subtasks.poll_with(Pin::new(&mut connection), context);
@@ -243,6 +251,7 @@ impl BackendAddresses {
                     ping_backoffs.fetch_add(1, Ordering::Relaxed);
                 }
             }
+
             // The connection accepts no new calls, but those in flight continue.
             drop(connection);
             poll_fn(|context| {
@@ -252,6 +261,7 @@ impl BackendAddresses {
             })
             .await;
         });
+
         Ok(PeerConnection {
             sender,
             calls: Arc::default(),
@@ -285,56 +295,61 @@ impl BackendAddresses {
     /// Returns the known peers, and resolves the name again if that is due.
     async fn peers(&self) -> Result<Vec<Arc<BackendPeer>>, NoResponseError> {
         let (peers, is_due) = {
-            let known = lock(&self.known);
-            (known.peers.clone(), known.is_due())
+            let resolved_peers = lock(&self.resolved_peers);
+            (resolved_peers.peers.clone(), resolved_peers.is_due())
         };
         if !is_due {
             return Ok(peers);
         }
+
         let _resolving = match self.resolving.try_lock() {
             Ok(guard) => guard,
             Err(_) if !peers.is_empty() => return Ok(peers),
             Err(_) => self.resolving.lock().await,
         };
-        if !lock(&self.known).is_due() {
-            return Ok(lock(&self.known).peers.clone());
+        if !lock(&self.resolved_peers).is_due() {
+            return Ok(lock(&self.resolved_peers).peers.clone());
         }
+
         let addresses = self.resolve().await;
-        let mut known = lock(&self.known);
+        let mut resolved_peers = lock(&self.resolved_peers);
         match addresses {
-            Ok(addresses) => known.replace(addresses),
-            Err(error) if known.peers.is_empty() => return Err(error),
+            Ok(addresses) => resolved_peers.replace(addresses),
+            Err(error) if resolved_peers.peers.is_empty() => return Err(error),
             Err(error) => tracing::warn!(
                 error = error.to_string(),
                 "DNS lookup failed; using the previous addresses"
             ),
         }
-        known.resolved = Some(Instant::now());
-        known.has_failed_since = false;
-        Ok(known.peers.clone())
+
+        resolved_peers.resolved = Some(Instant::now());
+        resolved_peers.has_failed_since = false;
+        Ok(resolved_peers.peers.clone())
     }
 
     async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, NoResponseError> {
         if self.dialer.route(&self.destination).is_some() {
             return Ok(vec![None]);
         }
+
         let host = self.destination.host().unwrap_or_default();
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let port = self.destination.port_u16().unwrap_or(443);
-        let fault = |error| NoResponseError::Resolve {
+        let resolve_error = |error| NoResponseError::Resolve {
             host: host.to_owned(),
             source: Arc::new(error),
         };
-        let found = timeout(RESOLVE_TIMEOUT, lookup_host((bare, port))).await;
-        let found = found.map_err(|_| {
-            fault(io::Error::new(
+
+        let lookup = timeout(RESOLVE_TIMEOUT, lookup_host((bare, port))).await;
+        let lookup = lookup.map_err(|_| {
+            resolve_error(io::Error::new(
                 io::ErrorKind::TimedOut,
                 "the DNS lookup timed out",
             ))
         })?;
-        let addresses: Vec<_> = found.map_err(fault)?.map(Some).collect();
+        let addresses: Vec<_> = lookup.map_err(resolve_error)?.map(Some).collect();
         if addresses.is_empty() {
-            return Err(fault(io::Error::new(
+            return Err(resolve_error(io::Error::new(
                 io::ErrorKind::NotFound,
                 "the name resolves to no addresses",
             )));
@@ -345,13 +360,13 @@ impl BackendAddresses {
 
 impl ResolvedPeers {
     fn is_due(&self) -> bool {
-        let every = if self.has_failed_since {
+        let interval = if self.has_failed_since {
             RESOLVE_AFTER_FAILURE
         } else {
             RESOLVE_EVERY
         };
         self.resolved
-            .is_none_or(|resolved| resolved.elapsed() >= every)
+            .is_none_or(|resolved| resolved.elapsed() >= interval)
     }
 
     /// Replaces the addresses, and keeps the connections to those that remain.
@@ -430,17 +445,17 @@ mod tests {
             pings: None,
             send_buffer_bytes: 1024,
         });
-        let mut known = lock(&peers.known);
-        known.replace(addresses.iter().copied().map(Some).collect());
-        known.resolved = Some(Instant::now());
-        drop(known);
+        let mut resolved_peers = lock(&peers.resolved_peers);
+        resolved_peers.replace(addresses.iter().copied().map(Some).collect());
+        resolved_peers.resolved = Some(Instant::now());
+        drop(resolved_peers);
         peers
     }
 
     /// Connections to each address.
     fn connections(peers: &BackendAddresses) -> Vec<usize> {
-        let known = lock(&peers.known);
-        known
+        let resolved_peers = lock(&peers.resolved_peers);
+        resolved_peers
             .peers
             .iter()
             .map(|peer| lock(&peer.connections).len())
@@ -507,13 +522,14 @@ mod tests {
     #[tokio::test]
     async fn remaining_addresses_keep_their_connections() {
         let mut tasks = JoinSet::new();
-        let (stays, goes) = (listen(&mut tasks).await, listen(&mut tasks).await);
+        let stays = listen(&mut tasks).await;
+        let goes = listen(&mut tasks).await;
         let peers = peers(BalancingPolicy::RoundRobin, &[stays, goes]);
         for _ in 0..2 {
             peers.lease().await.unwrap();
         }
         let fresh = listen(&mut tasks).await;
-        lock(&peers.known).replace(vec![Some(fresh), Some(stays)]);
+        lock(&peers.resolved_peers).replace(vec![Some(fresh), Some(stays)]);
         assert_eq!(connections(&peers), [0, 1]);
     }
 }

@@ -75,6 +75,7 @@ impl PemSource {
                 origin: self.origin(),
             });
         }
+
         let text = String::from_utf8_lossy(&text);
         let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
         Ok(lines.map(str::trim).collect::<Vec<_>>().join("\n"))
@@ -98,11 +99,11 @@ impl PemSource {
         let Self::File(path) = self else {
             return None;
         };
-        let found = std::fs::metadata(path).ok()?;
+        let metadata = std::fs::metadata(path).ok()?;
         Some(FileStamp {
-            inode: found.ino(),
-            bytes: found.len(),
-            changed: (found.ctime(), found.ctime_nsec()),
+            inode: metadata.ino(),
+            bytes: metadata.len(),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
         })
     }
 
@@ -112,18 +113,19 @@ impl PemSource {
     /// If there is none. The message lists what was found instead.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let text = self.read()?;
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let found = found.map_err(|source| PemError::InvalidCertificate {
+        let certificates: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+        let certificates = certificates.map_err(|source| PemError::InvalidCertificate {
             origin: self.origin(),
             source,
         })?;
-        if found.is_empty() {
+        if certificates.is_empty() {
             Err(PemError::NoCertificate {
                 origin: self.origin(),
-                found: instead(&text),
+                found: describe_contents(&text),
             })
         } else {
-            Ok(found)
+            Ok(certificates)
         }
     }
 
@@ -139,10 +141,11 @@ impl PemSource {
                 origin: self.origin(),
             });
         }
+
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
             pem::Error::NoItemsFound => PemError::NoKey {
                 origin: self.origin(),
-                found: instead(&text),
+                found: describe_contents(&text),
             },
             source => PemError::InvalidKey {
                 origin: self.origin(),
@@ -154,10 +157,10 @@ impl PemSource {
 
 /// Describes the content found instead of the expected item. Only block labels are included,
 /// because they are not secret.
-fn instead(text: &str) -> String {
+fn describe_contents(text: &str) -> String {
     let labels = text.lines().filter_map(|line| {
         let label = line.strip_prefix("-----BEGIN ")?.strip_suffix("-----")?;
-        let is_label = label.len() < 40 && label.chars().all(|letter| letter != '-');
+        let is_label = label.len() < 40 && label.chars().all(|character| character != '-');
         is_label.then_some(label)
     });
     let labels: Vec<_> = labels.take(3).collect();
@@ -180,19 +183,20 @@ mod tests {
 
     #[test]
     fn certificates_and_keys_are_found_among_other_text() {
-        let made = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
-        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let generated = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
+        let certificate = generated.cert.pem();
+        let key = generated.signing_key.serialize_pem();
         let all = format!(
             "\u{feff}Subject: a\n{certificate}-----BEGIN EC PARAMETERS-----\nBgg=\n-----END EC PARAMETERS-----\n{key}{certificate}"
         );
         let indented = all.replace('\n', "\n\t\t");
         for text in [all.clone(), all.replace('\n', "\r\n"), indented] {
             let pem = PemSource::Text(text);
-            let expected = vec![made.cert.der().clone(); 2];
+            let expected = vec![generated.cert.der().clone(); 2];
             assert_eq!(pem.certificates().unwrap(), expected);
             assert_eq!(
                 pem.key().unwrap().secret_der(),
-                made.signing_key.serialize_der()
+                generated.signing_key.serialize_der()
             );
         }
     }

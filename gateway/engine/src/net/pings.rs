@@ -45,7 +45,7 @@ pub struct PingLimitedStream<S> {
     stream: S,
     frames: Http2FrameTracker,
     /// Outgoing frames. A GOAWAY can only be inserted between two of them.
-    answers: Http2FrameTracker,
+    sent_frames: Http2FrameTracker,
     /// Set once the client has violated the policy.
     closing: Option<GoAway>,
     /// `None` if pings are not limited.
@@ -59,7 +59,7 @@ impl<S> PingLimitedStream<S> {
         Self {
             stream,
             frames: Http2FrameTracker::after(PREFACE),
-            answers: Http2FrameTracker::after(0),
+            sent_frames: Http2FrameTracker::after(0),
             closing: None,
             enforcer: policy.map(PingEnforcer::new),
             activity,
@@ -77,6 +77,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimitedStream<S> {
         if let Some(closing) = &mut this.closing {
             return closing.poll(&mut this.stream, context);
         }
+
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
         this.activity
@@ -84,19 +85,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimitedStream<S> {
         if this.enforcer.is_none() && this.frames.has_begun {
             return Poll::Ready(Ok(()));
         }
-        let pings = this.frames.pings(&buffer.filled()[before..]);
+
+        let pings = this.frames.count_pings(&buffer.filled()[before..]);
         if this.frames.has_begun {
             this.activity.greet();
         }
+
         let Some(enforcer) = &mut this.enforcer else {
             return Poll::Ready(Ok(()));
         };
         for _ in 0..pings {
-            let (streams, answered) = (this.activity.open_streams(), this.activity.answered());
-            if !enforcer.allows(Instant::now(), streams > 0, answered) {
+            let streams = this.activity.open_streams();
+            let responses = this.activity.answered();
+            if !enforcer.allows(Instant::now(), streams > 0, responses) {
                 buffer.set_filled(before);
                 // In the middle of a response frame, the client would read a GOAWAY as payload.
-                let frame = if this.answers.are_whole() {
+                let frame = if this.sent_frames.is_at_boundary() {
                     go_away(this.frames.last_stream)
                 } else {
                     Vec::new()
@@ -128,14 +132,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PingLimitedStream<S> {
             // Nothing is sent after the GOAWAY.
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
+
         let stream = Pin::new(&mut this.stream);
         let written = ready!(stream.poll_write_vectored(context, slices))?;
         if this.enforcer.is_some() {
-            let mut left = written;
+            let mut remaining = written;
             for slice in slices {
-                let part = left.min(slice.len());
-                this.answers.pings(&slice[..part]);
-                left -= part;
+                let part = remaining.min(slice.len());
+                this.sent_frames.count_pings(&slice[..part]);
+                remaining -= part;
             }
         }
         Poll::Ready(Ok(written))
@@ -182,6 +187,7 @@ impl GoAway {
         if self.until.as_mut().poll(context).is_ready() {
             return ended();
         }
+
         while !self.frame.is_empty() {
             match ready!(Pin::new(&mut *stream).poll_write(context, &self.frame)) {
                 Ok(written) if written > 0 => drop(self.frame.drain(..written)),
@@ -194,6 +200,7 @@ impl GoAway {
             }
             self.is_flushed = true;
         }
+
         let mut unread = [0; 1024];
         loop {
             let mut unread = ReadBuf::new(&mut unread);
@@ -208,11 +215,11 @@ impl GoAway {
 /// Builds the GOAWAY frame that makes grpc-go clients double their ping interval.
 fn go_away(last_stream: u32) -> Vec<u8> {
     const ENHANCE_YOUR_CALM: u32 = 11;
-    const WORDS: &[u8] = b"too_many_pings";
-    let length = u8::try_from(8 + WORDS.len()).expect("the payload is shorter than 256 bytes");
+    const DEBUG_DATA: &[u8] = b"too_many_pings";
+    let length = u8::try_from(8 + DEBUG_DATA.len()).expect("the payload is shorter than 256 bytes");
     let head = [0, 0, length, TYPE_GO_AWAY, 0, 0, 0, 0, 0];
     let numbers = [last_stream.to_be_bytes(), ENHANCE_YOUR_CALM.to_be_bytes()].concat();
-    [&head, &numbers[..], WORDS].concat()
+    [&head, &numbers[..], DEBUG_DATA].concat()
 }
 
 /// Length of the HTTP/2 client preface.
@@ -232,7 +239,7 @@ struct Http2FrameTracker {
     /// Bytes until the next header.
     skip: usize,
     header: [u8; HEADER],
-    have: usize,
+    header_filled: usize,
     /// Whether the preface and the first frame header have been seen.
     has_begun: bool,
     /// The highest stream ID of a request.
@@ -245,19 +252,19 @@ impl Http2FrameTracker {
         Self {
             skip,
             header: [0; HEADER],
-            have: 0,
+            header_filled: 0,
             has_begun: false,
             last_stream: 0,
         }
     }
 
     /// Whether the stream is at a frame boundary.
-    fn are_whole(&self) -> bool {
-        self.skip == 0 && self.have == 0
+    fn is_at_boundary(&self) -> bool {
+        self.skip == 0 && self.header_filled == 0
     }
 
     /// Returns the number of pings that start in `bytes`, excluding acknowledgements.
-    fn pings(&mut self, mut bytes: &[u8]) -> u32 {
+    fn count_pings(&mut self, mut bytes: &[u8]) -> u32 {
         let mut pings = 0;
         while !bytes.is_empty() {
             let skipped = self.skip.min(bytes.len());
@@ -266,17 +273,19 @@ impl Http2FrameTracker {
             if self.skip > 0 || bytes.is_empty() {
                 break;
             }
-            let taken = (HEADER - self.have).min(bytes.len());
-            self.header[self.have..self.have + taken].copy_from_slice(&bytes[..taken]);
-            self.have += taken;
-            bytes = &bytes[taken..];
-            if self.have == HEADER {
+
+            let copied = (HEADER - self.header_filled).min(bytes.len());
+            self.header[self.header_filled..self.header_filled + copied]
+                .copy_from_slice(&bytes[..copied]);
+            self.header_filled += copied;
+            bytes = &bytes[copied..];
+            if self.header_filled == HEADER {
                 let [high, middle, low, kind, flags, stream @ ..] = self.header;
                 if kind == TYPE_HEADERS {
                     self.last_stream = self.last_stream.max(u32::from_be_bytes(stream));
                 }
                 self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
-                self.have = 0;
+                self.header_filled = 0;
                 self.has_begun = true;
                 pings += u32::from(kind == TYPE_PING && flags & FLAG_ACK == 0);
             }
@@ -289,7 +298,7 @@ impl Http2FrameTracker {
 struct PingEnforcer {
     policy: PingPolicy,
     last: Option<Instant>,
-    answered: u64,
+    responses: u64,
     strikes: u32,
 }
 
@@ -298,25 +307,26 @@ impl PingEnforcer {
         Self {
             policy,
             last: None,
-            answered: 0,
+            responses: 0,
             strikes: 0,
         }
     }
 
     /// Whether another ping is tolerated now. A response since the last ping resets the strikes.
-    fn allows(&mut self, now: Instant, busy: bool, answered: u64) -> bool {
+    fn allows(&mut self, now: Instant, busy: bool, responses: u64) -> bool {
         let last = self.last.replace(now);
-        if std::mem::replace(&mut self.answered, answered) != answered {
+        if std::mem::replace(&mut self.responses, responses) != responses {
             self.strikes = 0;
             return true;
         }
-        let lawful = busy || self.policy.permit_without_stream;
-        let least = if lawful {
+
+        let is_permitted = busy || self.policy.permit_without_stream;
+        let interval_min = if is_permitted {
             self.policy.min_time
         } else {
             IDLE_PING_INTERVAL_MIN
         };
-        if last.is_some_and(|last| now < last + least) {
+        if last.is_some_and(|last| now < last + interval_min) {
             self.strikes += 1;
         }
         self.strikes <= STRIKES_MAX
@@ -344,7 +354,10 @@ mod tests {
         }
         for size in [1, 2, 7, 9, 10, 64, bytes.len()] {
             let mut frames = Http2FrameTracker::after(PREFACE);
-            let pings: u32 = bytes.chunks(size).map(|chunk| frames.pings(chunk)).sum();
+            let pings: u32 = bytes
+                .chunks(size)
+                .map(|chunk| frames.count_pings(chunk))
+                .sum();
             assert_eq!(pings, 2, "in chunks of {size}");
         }
     }
@@ -353,9 +366,9 @@ mod tests {
     fn http2_starts_with_the_first_frame() {
         let bytes = [vec![b'P'; PREFACE], frame(4, 0, 0)].concat();
         let mut frames = Http2FrameTracker::after(PREFACE);
-        frames.pings(&bytes[..bytes.len() - 1]);
+        frames.count_pings(&bytes[..bytes.len() - 1]);
         assert!(!frames.has_begun);
-        frames.pings(&bytes[bytes.len() - 1..]);
+        frames.count_pings(&bytes[bytes.len() - 1..]);
         assert!(frames.has_begun);
     }
 

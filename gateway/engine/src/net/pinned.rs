@@ -44,17 +44,17 @@ impl NodeIdentity {
     /// # Errors
     /// If the system provides no randomness.
     pub fn generate() -> Result<Self, TlsError> {
-        let made = rcgen::generate_simple_self_signed(vec![SUBJECT.to_owned()]);
-        let made = made.map_err(TlsError::Generate)?;
+        let generated = rcgen::generate_simple_self_signed(vec![SUBJECT.to_owned()]);
+        let generated = generated.map_err(TlsError::Generate)?;
         Ok(Self {
-            certificate: made.cert.der().clone(),
-            key: PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()),
+            certificate: generated.cert.der().clone(),
+            key: PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der()),
         })
     }
 
     /// The fingerprint that peers pin.
     pub fn fingerprint(&self) -> CertificateFingerprint {
-        CertificateFingerprint::of(&self.certificate)
+        CertificateFingerprint::from_der(&self.certificate)
     }
 
     /// Returns a server configuration that only accepts trusted clients.
@@ -102,7 +102,7 @@ impl fmt::Debug for NodeIdentity {
 }
 
 impl CertificateFingerprint {
-    fn of(certificate: &CertificateDer<'_>) -> Self {
+    fn from_der(certificate: &CertificateDer<'_>) -> Self {
         Self(Sha256::digest(certificate).into())
     }
 }
@@ -137,7 +137,7 @@ impl PinnedVerifier {
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let fingerprint = CertificateFingerprint::of(certificate);
+        let fingerprint = CertificateFingerprint::from_der(certificate);
         if (self.trusted)(fingerprint) {
             Ok(())
         } else {

@@ -103,7 +103,7 @@ struct HostOrigin(Scheme, Authority);
 /// The connections to one origin.
 #[derive(Default)]
 struct PooledHost {
-    known: Mutex<HostConnections>,
+    connections: Mutex<HostConnections>,
     /// Notified when a connection becomes available.
     freed: Notify,
     /// Held while opening a connection that all waiters may be able to share.
@@ -157,7 +157,7 @@ struct ConnectionState {
     encryption: Option<Arc<ClientConfig>>,
     /// Whether requests go to a forwarding proxy.
     is_proxied: bool,
-    has_answered: AtomicBool,
+    has_responded: AtomicBool,
     failures: FailureCounter,
     /// The server's limit on concurrent streams.
     streams_max: AtomicUsize,
@@ -172,7 +172,7 @@ pub struct PooledBody {
 
 /// A request that got no response.
 struct SendError {
-    why: NoResponseError,
+    cause: NoResponseError,
     /// The request, if none of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
     /// Whether the response may never have started.
@@ -224,25 +224,27 @@ impl ConnectionPool {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<PooledBody>, NoResponseError> {
         *request.uri_mut() = without_usual_port(request.uri());
-        let origin = HostOrigin::of(request.uri())?;
+        let origin = HostOrigin::from_uri(request.uri())?;
         let host = self.host(&origin);
         let copy = request.clone();
+
         let connection = self.connection(&origin, &host, None).await?;
-        let was_used = connection.state().has_answered.load(Ordering::Relaxed);
-        let lost = match self.exchange(&host, connection, request).await {
+        let was_used = connection.state().has_responded.load(Ordering::Relaxed);
+        let failure = match self.exchange(&host, connection, request).await {
             Ok(response) => return Ok(response),
-            Err(lost) => lost,
+            Err(failure) => failure,
         };
-        let may_repeat = lost.is_refused || (lost.is_lost && is_repeatable(&copy));
-        request = match lost.unsent.or(may_repeat.then_some(copy)) {
-            Some(again) if was_used => again,
-            _ => return Err(lost.why),
+
+        let may_repeat = failure.is_refused || (failure.is_lost && is_repeatable(&copy));
+        request = match failure.unsent.or(may_repeat.then_some(copy)) {
+            Some(retry) if was_used => retry,
+            _ => return Err(failure.cause),
         };
         // Other idle connections may be dead too, so use a new one.
         let now = Some(Instant::now());
         let connection = self.connection(&origin, &host, now).await?;
-        let answered = self.exchange(&host, connection, request).await;
-        answered.map_err(|lost| lost.why)
+        let result = self.exchange(&host, connection, request).await;
+        result.map_err(|failure| failure.cause)
     }
 
     fn host(&self, origin: &HostOrigin) -> Arc<PooledHost> {
@@ -261,42 +263,48 @@ impl ConnectionPool {
         host: &Arc<PooledHost>,
         after: Option<Instant>,
     ) -> Result<CheckedOutConnection, NoResponseError> {
-        self.confirm(origin, host);
-        if let Some(found) = self.shared.check_out(host, after) {
-            return Ok(found);
+        self.refresh_addresses(origin, host);
+        if let Some(available) = self.shared.check_out(host, after) {
+            return Ok(available);
         }
+
         // The connection of the previous response may be about to return to the pool.
         tokio::task::yield_now().await;
-        if let Some(found) = self.shared.check_out(host, after) {
-            return Ok(found);
+        if let Some(available) = self.shared.check_out(host, after) {
+            return Ok(available);
         }
-        let began = Instant::now();
+
+        let started_at = Instant::now();
         // With HTTP/2 one connection serves many requests, so wait for the first one.
         let may_share = origin.0 == Scheme::HTTPS && self.shared.idle_per_host > 0;
-        let is_exclusive = || lock(&host.known).is_exclusive;
-        let mut turn = None;
+        let is_exclusive = || lock(&host.connections).is_exclusive;
+        let mut dial_guard = None;
         if may_share && !is_exclusive() {
-            turn = Some(host.opening.lock().await);
-            if let Some(found) = self.shared.check_out(host, after) {
-                return Ok(found);
+            dial_guard = Some(host.opening.lock().await);
+            if let Some(available) = self.shared.check_out(host, after) {
+                return Ok(available);
             }
-            if let Some((when, why)) = lock(&host.known).failure.clone()
-                && when > began
+            if let Some((failed_at, cause)) = lock(&host.connections).failure.clone()
+                && failed_at > started_at
             {
-                return Err(why);
+                return Err(cause);
             }
         }
-        let _turn = turn.filter(|_| !is_exclusive());
+        let _dial_guard = dial_guard.filter(|_| !is_exclusive());
+
         // The dial continues even if the caller gets another connection first, so that a nearly
         // established one is not wasted.
         let (ready, mut opened) = oneshot::channel();
-        let (shared, own_host, own_origin) = (self.shared.clone(), host.clone(), origin.clone());
+        let shared = self.shared.clone();
+        let own_host = host.clone();
+        let own_origin = origin.clone();
         tokio::spawn(async move {
             let opened = shared.open(&own_origin, &own_host).await;
             if let Err(Ok(CheckedOutConnection::Exclusive(unwanted))) = ready.send(opened) {
-                shared.keep(&own_host, unwanted);
+                shared.check_in(&own_host, unwanted);
             }
         });
+
         loop {
             let freed = host.freed.notified();
             tokio::select! {
@@ -304,8 +312,8 @@ impl ConnectionPool {
                     let ended = |_| Err(NoResponseError::ShuttingDown);
                     return opened.unwrap_or_else(ended);
                 }
-                () = freed => if let Some(found) = self.shared.check_out(host, after) {
-                    return Ok(found);
+                () = freed => if let Some(available) = self.shared.check_out(host, after) {
+                    return Ok(available);
                 }
             }
         }
@@ -320,28 +328,29 @@ impl ConnectionPool {
         let state = connection.state().clone();
         match connection {
             CheckedOutConnection::Exclusive(mut connection) => {
-                let whole = request.uri().clone();
+                let absolute_uri = request.uri().clone();
                 set_request_target(&mut request, state.is_proxied);
                 let response = connection.sender.try_send_request(request).await;
-                let response = response.map_err(|error| SendError::new(error, whole))?;
+                let response = response.map_err(|error| SendError::new(error, absolute_uri))?;
                 state.record_status(response.status());
-                let (shared, host) = (self.shared.clone(), host.clone());
+                let shared = self.shared.clone();
+                let host = host.clone();
                 if shared.idle_per_host > 0 && !state.failures.are_too_many() {
                     // The connection is available again once the body has been read.
                     tokio::spawn(async move {
                         if connection.sender.ready().await.is_ok() {
-                            shared.keep(&host, connection);
+                            shared.check_in(&host, connection);
                         }
                     });
                 }
                 Ok(response.map(PooledBody::from))
             }
             CheckedOutConnection::Multiplexed(mut connection) => {
-                let whole = request.uri().clone();
+                let absolute_uri = request.uri().clone();
                 let attempt = state.failures.attempt();
                 let response = connection.sender.try_send_request(request).await;
-                attempt.answered();
-                let response = response.map_err(|error| SendError::new(error, whole))?;
+                attempt.complete();
+                let response = response.map_err(|error| SendError::new(error, absolute_uri))?;
                 state.record_status(response.status());
                 Ok(response.map(|inner| PooledBody {
                     inner,
@@ -353,26 +362,28 @@ impl ConnectionPool {
 
     /// Resolves the name again if that is due, so that connections to outdated addresses are
     /// dropped.
-    fn confirm(&self, origin: &HostOrigin, host: &Arc<PooledHost>) {
+    fn refresh_addresses(&self, origin: &HostOrigin, host: &Arc<PooledHost>) {
         let name = bare(origin.1.host());
-        let mut known = lock(&host.known);
-        let is_due = known
+        let mut connections = lock(&host.connections);
+        let is_due = connections
             .confirmed
             .is_none_or(|last| last.elapsed() > CONFIRM_EVERY);
-        let is_used = known.addresses_in_use().next().is_some();
+        let is_used = connections.addresses_in_use().next().is_some();
         if !is_due || !is_used || name.parse::<IpAddr>().is_ok() {
             return;
         }
-        known.confirmed = Some(Instant::now());
-        drop(known);
+
+        connections.confirmed = Some(Instant::now());
+        drop(connections);
+
         let host = host.clone();
         let port = origin.1.port_u16().unwrap_or_default();
         let name = name.to_owned();
         tokio::spawn(async move {
-            let found = timeout(CONFIRM_TIMEOUT, lookup_host((name, port))).await;
+            let lookup = timeout(CONFIRM_TIMEOUT, lookup_host((name, port))).await;
             // A DNS failure must not close working connections.
-            if let Ok(Ok(found)) = found {
-                lock(&host.known).addresses = found.map(|address| address.ip()).collect();
+            if let Ok(Ok(lookup)) = lookup {
+                lock(&host.connections).addresses = lookup.map(|address| address.ip()).collect();
             }
         });
     }
@@ -386,28 +397,30 @@ impl PoolState {
         host: &PooledHost,
     ) -> Result<CheckedOutConnection, NoResponseError> {
         let opened = self.handshake(origin).await;
-        let mut known = lock(&host.known);
+        let mut connections = lock(&host.connections);
         match &opened {
             Ok(connection) => {
                 // The address may have been added to the name since the last lookup.
                 let address = connection.state().address;
-                if !known.addresses.is_empty() {
-                    known.addresses.extend(address.map(|address| address.ip()));
+                if !connections.addresses.is_empty() {
+                    connections
+                        .addresses
+                        .extend(address.map(|address| address.ip()));
                 }
-                known.failure = None;
-                known.is_exclusive = matches!(connection, CheckedOutConnection::Exclusive(_));
+                connections.failure = None;
+                connections.is_exclusive = matches!(connection, CheckedOutConnection::Exclusive(_));
                 if let CheckedOutConnection::Multiplexed(connection) = connection
                     && self.idle_per_host > 0
                 {
                     let used = Instant::now();
-                    known.shared.push(IdleConnection {
+                    connections.shared.push(IdleConnection {
                         connection: connection.clone(),
                         used,
                     });
                     self.sweep();
                 }
             }
-            Err(why) => known.failure = Some((Instant::now(), why.clone())),
+            Err(cause) => connections.failure = Some((Instant::now(), cause.clone())),
         }
         opened
     }
@@ -416,14 +429,14 @@ impl PoolState {
         &self,
         origin: &HostOrigin,
     ) -> Result<CheckedOutConnection, NoResponseError> {
-        let place = origin.uri()?;
-        let stream = self.dialer.dial(&place, None).await?;
+        let uri = origin.uri()?;
+        let stream = self.dialer.dial(&uri, None).await?;
         let state = Arc::new(ConnectionState {
             opened: Instant::now(),
             address: stream.address(),
             encryption: stream.encryption().cloned(),
             is_proxied: stream.is_proxied(),
-            has_answered: AtomicBool::new(false),
+            has_responded: AtomicBool::new(false),
             failures: FailureCounter::default(),
             streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
         });
@@ -431,6 +444,7 @@ impl PoolState {
             authority: origin.1.to_string(),
             source: Arc::new(error),
         };
+
         if !stream.is_http2() {
             let (mut sender, connection) = self
                 .http1
@@ -444,28 +458,30 @@ impl PoolState {
                 state,
             }));
         }
+
         let (mut sender, mut connection) = self
             .http2
             .handshake(TokioIo::new(stream))
             .await
             .map_err(failed)?;
-        let own = state.clone();
-        let told = Arc::new(Notify::new());
-        let tell = told.clone();
+        let task_state = state.clone();
+        let settings_received = Arc::new(Notify::new());
+        let settings_notifier = settings_received.clone();
         // Only the connection future knows the server's stream limit. It ends when its last user is
         // dropped.
         tokio::spawn(std::future::poll_fn(move |context| {
             let polled = Pin::new(&mut connection).poll(context).map(|_| ());
             let streams_max = connection.current_max_send_streams();
-            let before = own.streams_max.swap(streams_max, Ordering::Relaxed);
+            let before = task_state.streams_max.swap(streams_max, Ordering::Relaxed);
             if before == STREAMS_UNKNOWN && streams_max != STREAMS_UNKNOWN {
-                tell.notify_one();
+                settings_notifier.notify_one();
             }
             polled
         }));
+
         sender.ready().await.map_err(failed)?;
         // Requests above the limit could wait indefinitely behind responses that never end.
-        let _ = timeout(SETTINGS_TIMEOUT, told.notified()).await;
+        let _ = timeout(SETTINGS_TIMEOUT, settings_received.notified()).await;
         Ok(CheckedOutConnection::Multiplexed(MultiplexedConnection {
             sender,
             state,
@@ -476,33 +492,36 @@ impl PoolState {
     /// Takes an available connection that was opened after `after`, if that is given.
     fn check_out(&self, host: &PooledHost, after: Option<Instant>) -> Option<CheckedOutConnection> {
         let encryption = self.dialer.encryption();
-        let mut known = lock(&host.known);
-        known.forget(self.idle_timeout, encryption.as_ref());
+        let mut connections = lock(&host.connections);
+        connections.evict_unusable(self.idle_timeout, encryption.as_ref());
+
         let fits = |state: &ConnectionState| after.is_none_or(|after| state.opened > after);
-        let mut shared = known.shared.iter_mut();
-        let found = shared.find(|kept| fits(&kept.connection.state) && kept.connection.has_room());
-        if let Some(kept) = found {
-            kept.used = Instant::now();
-            return Some(CheckedOutConnection::Multiplexed(kept.connection.clone()));
+        let mut shared = connections.shared.iter_mut();
+        let available =
+            shared.find(|entry| fits(&entry.connection.state) && entry.connection.has_capacity());
+        if let Some(entry) = available {
+            entry.used = Instant::now();
+            return Some(CheckedOutConnection::Multiplexed(entry.connection.clone()));
         }
-        let mut idle = known.idle.iter();
-        let at = idle.rposition(|kept| fits(&kept.connection.state))?;
+
+        let mut idle = connections.idle.iter();
+        let index = idle.rposition(|entry| fits(&entry.connection.state))?;
         Some(CheckedOutConnection::Exclusive(
-            known.idle.remove(at).connection,
+            connections.idle.remove(index).connection,
         ))
     }
 
     /// Returns an idle connection to the pool.
-    fn keep(self: &Arc<Self>, host: &PooledHost, connection: ExclusiveConnection) {
-        let mut known = lock(&host.known);
-        if known.idle.len() >= self.idle_per_host {
+    fn check_in(self: &Arc<Self>, host: &PooledHost, connection: ExclusiveConnection) {
+        let mut connections = lock(&host.connections);
+        if connections.idle.len() >= self.idle_per_host {
             return;
         }
-        known.idle.push(IdleConnection {
+        connections.idle.push(IdleConnection {
             connection,
             used: Instant::now(),
         });
-        drop(known);
+        drop(connections);
         host.freed.notify_one();
         self.sweep();
     }
@@ -517,20 +536,21 @@ impl PoolState {
 }
 
 async fn sweep(shared: Weak<PoolState>) {
-    let mut pause = SWEEP_EVERY;
+    let mut interval = SWEEP_EVERY;
     loop {
-        sleep(pause).await;
+        sleep(interval).await;
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        pause = shared.idle_timeout.map_or(SWEEP_EVERY, |limit| {
+        interval = shared.idle_timeout.map_or(SWEEP_EVERY, |limit| {
             limit.clamp(Duration::from_secs(1), SWEEP_EVERY)
         });
+
         let encryption = shared.dialer.encryption();
         lock(&shared.hosts).retain(|_, host| {
-            let mut known = lock(&host.known);
-            known.forget(shared.idle_timeout, encryption.as_ref());
-            let is_used = !known.idle.is_empty() || !known.shared.is_empty();
+            let mut connections = lock(&host.connections);
+            connections.evict_unusable(shared.idle_timeout, encryption.as_ref());
+            let is_used = !connections.idle.is_empty() || !connections.shared.is_empty();
             is_used || Arc::strong_count(host) > 1
         });
     }
@@ -539,15 +559,19 @@ async fn sweep(shared: Weak<PoolState>) {
 impl HostConnections {
     /// Removes connections that are closed or must not be reused. `encryption` is the current TLS
     /// configuration.
-    fn forget(&mut self, idle_timeout: Option<Duration>, encryption: Option<&Arc<ClientConfig>>) {
+    fn evict_unusable(
+        &mut self,
+        idle_timeout: Option<Duration>,
+        encryption: Option<&Arc<ClientConfig>>,
+    ) {
         let Self {
             idle,
             shared,
             addresses,
             ..
         } = self;
-        let is_old = |used: Instant| idle_timeout.is_some_and(|limit| used.elapsed() > limit);
-        let is_good = |state: &ConnectionState| {
+        let is_expired = |used: Instant| idle_timeout.is_some_and(|limit| used.elapsed() > limit);
+        let is_usable = |state: &ConnectionState| {
             let address = state.address.map(|address| address.ip());
             let is_known = address.is_none_or(|address| addresses.contains(&address));
             let is_present = |own| encryption.is_some_and(|present| Arc::ptr_eq(own, present));
@@ -555,21 +579,22 @@ impl HostConnections {
                 && (addresses.is_empty() || is_known)
                 && state.encryption.as_ref().is_none_or(is_present)
         };
-        idle.retain(|kept| {
-            let ExclusiveConnection { sender, state } = &kept.connection;
-            sender.is_ready() && is_good(state) && !is_old(kept.used)
+
+        idle.retain(|entry| {
+            let ExclusiveConnection { sender, state } = &entry.connection;
+            sender.is_ready() && is_usable(state) && !is_expired(entry.used)
         });
-        shared.retain(|kept| {
-            let connection = &kept.connection;
-            let is_idle = connection.requests() == 0 && is_old(kept.used);
-            !connection.sender.is_closed() && is_good(&connection.state) && !is_idle
+        shared.retain(|entry| {
+            let connection = &entry.connection;
+            let is_idle = connection.requests() == 0 && is_expired(entry.used);
+            !connection.sender.is_closed() && is_usable(&connection.state) && !is_idle
         });
     }
 
     /// The addresses of the open connections.
     fn addresses_in_use(&self) -> impl Iterator<Item = IpAddr> {
-        let idle = self.idle.iter().map(|kept| &kept.connection.state);
-        let shared = self.shared.iter().map(|kept| &kept.connection.state);
+        let idle = self.idle.iter().map(|entry| &entry.connection.state);
+        let shared = self.shared.iter().map(|entry| &entry.connection.state);
         let addresses = idle.chain(shared).filter_map(|state| state.address);
         addresses.map(|address| address.ip())
     }
@@ -589,22 +614,22 @@ impl MultiplexedConnection {
         Arc::strong_count(&self.streams) - 1
     }
 
-    fn has_room(&self) -> bool {
-        let taken = self.state.streams_max.load(Ordering::Relaxed);
-        self.requests() < taken.clamp(1, STREAMS_MAX as usize)
+    fn has_capacity(&self) -> bool {
+        let streams_max = self.state.streams_max.load(Ordering::Relaxed);
+        self.requests() < streams_max.clamp(1, STREAMS_MAX as usize)
     }
 }
 
 impl ConnectionState {
     /// Records the status of a response.
     fn record_status(&self, status: StatusCode) {
-        self.has_answered.store(true, Ordering::Relaxed);
+        self.has_responded.store(true, Ordering::Relaxed);
         self.failures.count(is_server_specific(status));
     }
 }
 
 impl HostOrigin {
-    fn of(uri: &Uri) -> Result<Self, NoResponseError> {
+    fn from_uri(uri: &Uri) -> Result<Self, NoResponseError> {
         match (uri.scheme(), uri.authority()) {
             (Some(scheme), Some(authority)) => Ok(Self(scheme.clone(), authority.clone())),
             _ => Err(NoResponseError::invalid_request(format!(
@@ -636,8 +661,8 @@ fn is_repeatable(request: &Request<Full<Bytes>>) -> bool {
 fn set_request_target(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
     let uri = request.uri().clone();
     if !request.headers().contains_key(header::HOST)
-        && let Some(place) = uri.authority()
-        && let Ok(value) = HeaderValue::from_str(place.as_str())
+        && let Some(authority) = uri.authority()
+        && let Ok(value) = HeaderValue::from_str(authority.as_str())
     {
         request.headers_mut().insert(header::HOST, value);
     }
@@ -651,22 +676,22 @@ fn set_request_target(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
 
 impl SendError {
     fn new(mut error: TrySendError<Request<Full<Bytes>>>, uri: Uri) -> Self {
-        let is_open = uri.scheme() == Some(&Scheme::HTTP);
+        let is_plaintext = uri.scheme() == Some(&Scheme::HTTP);
         let unsent = error.take_message().map(|mut request| {
             *request.uri_mut() = uri;
             request
         });
+
         let error = error.into_error();
         let reason = std::error::Error::source(&error)
             .and_then(|cause| cause.downcast_ref::<h2::Error>())
             .and_then(h2::Error::reason);
-        let (is_lost, is_refused) = (
-            !error.is_parse() && !error.is_user(),
-            reason == Some(h2::Reason::REFUSED_STREAM),
-        );
+        let is_lost = !error.is_parse() && !error.is_user();
+        let is_refused = reason == Some(h2::Reason::REFUSED_STREAM);
+
         // This error means that the server responded in another protocol. hyper has no predicate for
         // it.
-        let advice = if is_open && sentence(&error).contains("invalid HTTP version") {
+        let advice = if is_plaintext && sentence(&error).contains("invalid HTTP version") {
             ": this port may use TLS, so try https; or it may serve gRPC, whereas OTLP/HTTP \
              usually uses port 4318"
         } else {
@@ -676,7 +701,7 @@ impl SendError {
             unsent,
             is_lost,
             is_refused,
-            why: NoResponseError::Connection {
+            cause: NoResponseError::Connection {
                 source: Arc::new(error),
                 advice,
             },

@@ -12,7 +12,7 @@ use http::{
 };
 use ipnet::IpNet;
 
-use super::url::{UrlCredentials, bare, place, with_port, without_account};
+use super::url::{UrlCredentials, bare, host_and_port, with_port, without_account};
 
 /// A proxy configuration.
 #[derive(Debug, Default)]
@@ -62,9 +62,11 @@ impl ProxyConfig {
 
     fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let value = |name: &str| {
-            let found = [name.to_owned(), name.to_ascii_lowercase()];
-            let mut found = found.iter().filter_map(|name| variable(name));
-            found.find(|value| !value.is_empty()).unwrap_or_default()
+            let candidates = [name.to_owned(), name.to_ascii_lowercase()];
+            let mut candidates = candidates.iter().filter_map(|name| variable(name));
+            candidates
+                .find(|value| !value.is_empty())
+                .unwrap_or_default()
         };
         let route = |name| ProxyServer::parse(&value(name)).ok();
         Self {
@@ -89,6 +91,7 @@ impl ProxyConfig {
             let scheme = route.address.scheme_str().unwrap_or_default();
             return Err(ProxyUrlError::UnsupportedScheme(scheme.to_owned()));
         }
+
         Ok(Self {
             http: Some(route.clone()),
             https: Some(route),
@@ -141,7 +144,9 @@ impl ProxyServer {
         else {
             return Err(ProxyUrlError::Incomplete);
         };
-        let (scheme, (plain, account)) = (scheme.clone(), without_account(&uri));
+
+        let scheme = scheme.clone();
+        let (plain, account) = without_account(&uri);
         let authority = plain.authority().map_or("", Authority::as_str);
         let address = Uri::builder().scheme(scheme).authority(authority);
         let address = address.path_and_query("/").build();
@@ -190,43 +195,52 @@ enum NoProxyRule {
 
 impl NoProxyList {
     fn parse(text: &str) -> Self {
-        let words = text.split(',').map(|word| word.trim().to_ascii_lowercase());
-        Self(words.filter_map(|word| NoProxyRule::parse(&word)).collect())
+        let entries = text
+            .split(',')
+            .map(|entry| entry.trim().to_ascii_lowercase());
+        Self(
+            entries
+                .filter_map(|entry| NoProxyRule::parse(&entry))
+                .collect(),
+        )
     }
 
     fn include(&self, destination: &Uri) -> bool {
-        let Some((host, port)) = place(destination) else {
+        let Some((host, port)) = host_and_port(destination) else {
             return false;
         };
+
         let host = bare(host).to_ascii_lowercase();
         let address = host
             .parse::<IpAddr>()
             .ok()
-            .map(|found| found.to_canonical());
+            .map(|parsed| parsed.to_canonical());
         host == "localhost"
             || address.is_some_and(|address| address.is_loopback())
-            || self.0.iter().any(|one| one.is(&host, address, port))
+            || self.0.iter().any(|rule| rule.matches(&host, address, port))
     }
 }
 
 impl NoProxyRule {
-    fn parse(word: &str) -> Option<Self> {
-        if word == "*" {
+    fn parse(entry: &str) -> Option<Self> {
+        if entry == "*" {
             return Some(Self::Everything);
         }
-        if word.contains('/') {
-            return word.parse().ok().map(Self::Network);
+        if entry.contains('/') {
+            return entry.parse().ok().map(Self::Network);
         }
-        if let Ok(address) = bare(word).parse::<IpAddr>() {
+        if let Ok(address) = bare(entry).parse::<IpAddr>() {
             return Some(Self::Address(address.to_canonical(), None));
         }
-        let (host, port) = match word.rsplit_once(':') {
+
+        let (host, port) = match entry.rsplit_once(':') {
             Some((host, port)) => (host, Some(port.parse().ok()?)),
-            None => (word, None),
+            None => (entry, None),
         };
         if let Ok(address) = bare(host).parse::<IpAddr>() {
             return Some(Self::Address(address.to_canonical(), port));
         }
+
         let host = host
             .strip_prefix('*')
             .filter(|rest| rest.starts_with('.'))
@@ -238,14 +252,18 @@ impl NoProxyRule {
         }
     }
 
-    fn is(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
-        let fits = |wanted: &Option<u16>| wanted.is_none_or(|wanted| wanted == port);
+    fn matches(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
+        let port_matches =
+            |rule_port: &Option<u16>| rule_port.is_none_or(|rule_port| rule_port == port);
         match (self, address) {
             (Self::Everything, _) => true,
             (Self::Network(network), Some(address)) => network.contains(&address),
-            (Self::Address(one, wanted), Some(address)) => *one == address && fits(wanted),
-            (Self::Domain(domain, itself, wanted), None) => {
-                (host.ends_with(domain) || (*itself && host == &domain[1..])) && fits(wanted)
+            (Self::Address(expected, rule_port), Some(address)) => {
+                *expected == address && port_matches(rule_port)
+            }
+            (Self::Domain(domain, includes_apex, rule_port), None) => {
+                (host.ends_with(domain) || (*includes_apex && host == &domain[1..]))
+                    && port_matches(rule_port)
             }
             _ => false,
         }
@@ -304,10 +322,10 @@ mod tests {
             ("NO_PROXY", "inside.example"),
         ];
         let of = |names: &[&str]| {
-            ProxyConfig::from_variables(|wanted| {
-                let mut found = variables.iter().filter(|(name, _)| names.contains(name));
-                let found = found.find(|(name, _)| *name == wanted);
-                found.map(|(_, value)| (*value).to_owned())
+            ProxyConfig::from_variables(|rule_port| {
+                let mut parsed = variables.iter().filter(|(name, _)| names.contains(name));
+                let parsed = parsed.find(|(name, _)| *name == rule_port);
+                parsed.map(|(_, value)| (*value).to_owned())
             })
         };
         let all = of(&["ALL_PROXY", "http_proxy", "HTTPS_PROXY", "NO_PROXY"]);
@@ -344,10 +362,10 @@ mod tests {
         ];
         for (except, direct, proxied) in table {
             let proxy = ProxyConfig::explicit_except("http://proxy:1", except).unwrap();
-            for (places, expected) in [(direct, false), (proxied, true)] {
-                for place in places.split_whitespace() {
-                    let found = proxy.route(&uri(&format!("http://{place}/")));
-                    assert_eq!(found.is_some(), expected, "{except}: {place}");
+            for (hosts, expected) in [(direct, false), (proxied, true)] {
+                for host in hosts.split_whitespace() {
+                    let parsed = proxy.route(&uri(&format!("http://{host}/")));
+                    assert_eq!(parsed.is_some(), expected, "{except}: {host}");
                 }
             }
         }

@@ -52,9 +52,9 @@ impl ReadAhead {
         if self.bytes.len() < self.capacity {
             self.bytes = vec![0; self.capacity];
         }
-        let mut own = ReadBuf::new(&mut self.bytes[..self.capacity]);
-        let polled = Pin::new(stream).poll_read(context, &mut own);
-        self.unread = 0..own.filled().len();
+        let mut read_buffer = ReadBuf::new(&mut self.bytes[..self.capacity]);
+        let polled = Pin::new(stream).poll_read(context, &mut read_buffer);
+        self.unread = 0..read_buffer.filled().len();
         polled
     }
 }
@@ -78,6 +78,7 @@ impl ReadFilter for ReadAhead {
             }
             polled = self.poll_fill(stream, context);
         }
+
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.bytes[self.unread.start..][..length]);
         self.unread.start += length;
@@ -104,7 +105,8 @@ mod tests {
             let sent: Vec<u8> = (0..400_000).map(|_| random.random()).collect();
             let pieces = ChunkedStream::new(&sent, || random.random_range(1..90_000));
             let capacity = [1, 100, CAPACITY, 4 * CAPACITY][seed as usize % 4];
-            let (mut stream, mut got) = (ReadAhead::new(capacity).over(pieces), Vec::new());
+            let mut stream = ReadAhead::new(capacity).over(pieces);
+            let mut got = Vec::new();
             while got.len() < sent.len() {
                 let mut room = vec![0; 1 << random.random_range(0..17)];
                 let length = stream.read(&mut room).await.unwrap();

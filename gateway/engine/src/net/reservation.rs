@@ -65,8 +65,8 @@ impl RequestReservation {
     /// # Errors
     /// If not enough memory is available.
     pub fn reserve(&mut self, bytes: u64) -> Result<(), Refusal> {
-        let taken = self.try_grow(bytes);
-        taken.map_err(|exhausted| self.no_memory(exhausted))
+        let result = self.try_grow(bytes);
+        result.map_err(|exhausted| self.no_memory(exhausted))
     }
 
     /// The number of bytes reserved.
@@ -89,8 +89,8 @@ impl RequestReservation {
         limit: u64,
     ) -> Result<Bytes, Refusal> {
         let capped = self.cap(limit);
-        let read = body::read(body, capped, &mut |bytes| self.try_grow(bytes)).await;
-        read.map_err(|error| self.read_failed(error, limit))
+        let result = body::read(body, capped, &mut |bytes| self.try_grow(bytes)).await;
+        result.map_err(|error| self.read_failed(error, limit))
     }
 
     /// Runs a translator on an input of `input_bytes`, with its memory reserved in advance.
@@ -106,13 +106,17 @@ impl RequestReservation {
         input_bytes: usize,
         mut translator: impl FnMut(&Budget) -> Result<T, FormatError>,
     ) -> Result<T, Refusal> {
-        let (input, held, limit) = (input_bytes as u64, self.bytes(), self.memory.limit());
+        let input = input_bytes as u64;
+        let held = self.bytes();
+        let limit = self.memory.limit();
         let limits = Budget::for_bodies(input);
+
         // A request that needed all of the budget would be retried indefinitely on a busy node.
         let heap_max = (limit - limit / 4).saturating_sub(held).max(4 * input);
         let heap_max = heap_max.min(limits.heap);
         let generous = (8 * input).clamp(TRANSLATION_MIN, TRANSLATION_GENEROUS_MAX);
         let mut heap = generous.max(4 * input).min(heap_max);
+
         loop {
             self.reserve(held + heap - self.bytes())?;
             match translator(&Budget { heap, ..limits }) {
@@ -145,13 +149,15 @@ impl RequestReservation {
     /// The refusal for a failed reservation. It is retryable unless the request exceeds the whole
     /// budget.
     pub fn no_memory(&self, exhausted: BudgetExhausted) -> Refusal {
-        let (BudgetExhausted { wanted, free }, limit) = (exhausted, self.memory.limit());
+        let BudgetExhausted { wanted, free } = exhausted;
+        let limit = self.memory.limit();
         if wanted > limit {
             return too_large(format!(
                 "request needs more memory than the whole budget of {limit} bytes: send smaller \
                  requests, or raise --memory.budget"
             ));
         }
+
         let message = format!(
             "memory budget is used up: the request needs {wanted} bytes, and {free} are available \
              to its tenant"

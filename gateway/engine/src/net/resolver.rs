@@ -18,7 +18,7 @@ pub struct DnsResolver {
     resolver: TokioResolver,
     search: Vec<Name>,
     /// `ndots`: a name with at least this many dots is tried as is before the search list.
-    points: usize,
+    dots: usize,
 }
 
 impl DnsResolver {
@@ -40,12 +40,14 @@ impl DnsResolver {
         options.use_hosts_file = ResolveHosts::Never;
         // Without EDNS, a response above 512 bytes needs a second query over TCP.
         options.edns0 = true;
-        let (search, points) = (config.search().to_vec(), options.ndots);
+
+        let search = config.search().to_vec();
+        let dots = options.ndots;
         let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
         Ok(Self {
             resolver: builder.with_options(options).build()?,
             search,
-            points,
+            dots,
         })
     }
 
@@ -55,28 +57,29 @@ impl DnsResolver {
     /// If a query fails and no other candidate exists, so that the result is unknown.
     #[boxed]
     pub async fn records(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, NetError> {
-        let mut trouble = None;
-        for name in self.possible(Name::from_str_relaxed(name)?) {
+        let mut last_error = None;
+        for name in self.candidate_names(Name::from_str_relaxed(name)?) {
             match self.resolver.lookup(name, kind).await {
-                Ok(found) => {
-                    let answers = found.answers().iter();
+                Ok(lookup) => {
+                    let answers = lookup.answers().iter();
                     return Ok(answers.map(|answer| answer.data.clone()).collect());
                 }
                 Err(error) if error.is_nx_domain() => {}
                 // The name exists, but has no record of this type.
                 Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
-                Err(error) => trouble = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        trouble.map_or(Ok(Vec::new()), Err)
+        last_error.map_or(Ok(Vec::new()), Err)
     }
 
     /// Returns the candidates for a name, in the order in which resolvers try them.
-    fn possible(&self, name: Name) -> Vec<Name> {
+    fn candidate_names(&self, name: Name) -> Vec<Name> {
         if name.is_fqdn() {
             return vec![name];
         }
-        let points = usize::from(name.num_labels()).saturating_sub(1);
+
+        let dots = usize::from(name.num_labels()).saturating_sub(1);
         let completed = self.search.iter().filter_map(|domain| {
             // Skip candidates that exceed the length limit.
             let mut name = name.clone().append_domain(domain).ok()?;
@@ -84,14 +87,11 @@ impl DnsResolver {
             Some(name)
         });
         let mut names: Vec<Name> = completed.collect();
-        let mut whole = name.clone();
-        whole.set_fqdn(true);
-        let at = if points >= self.points {
-            0
-        } else {
-            names.len()
-        };
-        names.insert(at, whole);
+
+        let mut absolute = name.clone();
+        absolute.set_fqdn(true);
+        let index = if dots >= self.dots { 0 } else { names.len() };
+        names.insert(index, absolute);
         names
     }
 }
@@ -138,6 +138,7 @@ pub async fn names_of(address: IpAddr) -> Vec<String> {
     let Ok(answer) = resolver.reverse_lookup(address).await else {
         return Vec::new();
     };
+
     let name = |data: &RData| match data {
         RData::PTR(name) => {
             let name = name.to_string();

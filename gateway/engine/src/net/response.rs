@@ -38,19 +38,19 @@ pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Builds a plain text response.
 pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> HttpResponse {
-    let mut answer = Response::new(Full::new(text.into()));
-    *answer.status_mut() = status;
-    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    answer.headers_mut().insert(CONTENT_TYPE, kind);
-    answer
+    let mut response = Response::new(Full::new(text.into()));
+    *response.status_mut() = status;
+    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
 }
 
 /// The 405 response for methods other than POST.
 pub fn only_post() -> HttpResponse {
-    let mut answer = plain(StatusCode::METHOD_NOT_ALLOWED, "only POST is allowed\n");
-    let headers = answer.headers_mut();
+    let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "only POST is allowed\n");
+    let headers = response.headers_mut();
     headers.insert(ALLOW, HeaderValue::from_static("POST"));
-    answer
+    response
 }
 
 /// Converts a refusal to a response. Retryable refusals get 429 or 503, with `Retry-After`.
@@ -63,19 +63,20 @@ pub fn refuse(refusal: &Refusal) -> HttpResponse {
         RefusalKind::Unauthenticated => StatusCode::UNAUTHORIZED,
         RefusalKind::Denied => StatusCode::FORBIDDEN,
     };
-    let mut answer = plain(status, format!("{}\n", refusal.message));
-    delay(&mut answer, refusal);
-    answer
+
+    let mut response = plain(status, format!("{}\n", refusal.message));
+    delay(&mut response, refusal);
+    response
 }
 
 /// Adds `Retry-After` if the refusal is retryable.
-pub fn delay(answer: &mut HttpResponse, refusal: &Refusal) {
+pub fn delay(response: &mut HttpResponse, refusal: &Refusal) {
     if let RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } =
         refusal.kind
     {
         // Round up to at least one second, because immediate retries would add to the overload.
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
-        let headers = answer.headers_mut();
+        let headers = response.headers_mut();
         headers.insert(RETRY_AFTER, seconds.max(1).into());
     }
 }

@@ -226,20 +226,20 @@ impl ServerConfig {
         service: impl grpc_server::GrpcMethodService,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let served = RequestService::Grpc {
+        let handler = RequestService::Grpc {
             service: Arc::new(service),
             whole_frames: Arc::new(Semaphore::new(WHOLE_CONNECTIONS)),
         };
-        self.serve_any(listener, served, stop)
+        self.serve_any(listener, handler, stop)
     }
 
     #[boxed]
-    async fn serve_any(self, listener: Listener, served: RequestService, stop: CancellationToken) {
+    async fn serve_any(self, listener: Listener, handler: RequestService, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
         let serve = |stream, activity, stop| {
             this.clone()
-                .connection(stream, activity, served.clone(), stop)
+                .connection(stream, activity, handler.clone(), stop)
         };
         accept_evicting(listener, limit, stop, serve).await;
     }
@@ -248,34 +248,35 @@ impl ServerConfig {
         self: Arc<Self>,
         stream: AcceptedStream,
         activity: Arc<ConnectionActivity>,
-        served: RequestService,
+        handler: RequestService,
         stop: CancellationToken,
     ) {
         let client = stream.peer();
-        let late = async {
+        let shutdown_timeout = async {
             stop.cancelled().await;
             sleep(FIRST_REQUEST).await;
         };
         let opened = tokio::select! {
             opened = self.open(stream, &activity) => opened,
-            () = late => None,
+            () = shutdown_timeout => None,
         };
         let Some(wire) = opened else {
             return;
         };
-        let (limits, subtasks) = (&self.limits, Subtasks::new());
-        let (executor, watch) = (
-            subtasks.executor().of_requests(),
-            ConnectionLifetime::new(limits, &activity),
-        );
-        match served {
+
+        let limits = &self.limits;
+        let subtasks = Subtasks::new();
+        let executor = subtasks.executor().of_requests();
+        let lifetime = ConnectionLifetime::new(limits, &activity);
+
+        match handler {
             RequestService::Http(service) => {
                 let service =
                     CountedService::new(service, activity.clone(), client.map(ClientAddress));
                 let builder = self.builder(executor);
                 let connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
                 let shut_down = auto::Connection::graceful_shutdown;
-                run(connection, shut_down, subtasks, watch, &stop).await;
+                drive_connection(connection, shut_down, subtasks, lifetime, &stop).await;
             }
             RequestService::Grpc {
                 service,
@@ -287,11 +288,11 @@ impl ServerConfig {
                 let connection = pin!(grpc_server::GrpcConnection::new(
                     wire, limits, service, executor, activity, client
                 ));
-                run(
+                drive_connection(
                     connection,
-                    |mut own| own.graceful_shutdown(),
+                    |mut grpc| grpc.graceful_shutdown(),
                     subtasks,
-                    watch,
+                    lifetime,
                     &stop,
                 )
                 .await;
@@ -305,10 +306,8 @@ impl ServerConfig {
         stream: AcceptedStream,
         activity: &Arc<ConnectionActivity>,
     ) -> Option<Box<dyn ConnectionIo>> {
-        let (stream, is_grpc) = (
-            LingeringStream::new(stream),
-            self.versions == HttpVersions::Http2,
-        );
+        let stream = LingeringStream::new(stream);
+        let is_grpc = self.versions == HttpVersions::Http2;
         // The buffer is below TLS, which by itself reads only 4 KiB at a time.
         let read_buffer = self
             .limits
@@ -318,6 +317,7 @@ impl ServerConfig {
             Some(capacity) => Box::new(ReadAhead::new(capacity).over(stream)),
             None => Box::new(stream),
         };
+
         let mut wire = match self.tls.current() {
             None => stream,
             Some(tls) => {
@@ -337,6 +337,7 @@ impl ServerConfig {
                 }
             }
         };
+
         if is_grpc {
             let policy = self.limits.ping_policy;
             wire = Box::new(PingLimitedStream::new(wire, policy, activity.clone()));
@@ -357,6 +358,7 @@ impl ServerConfig {
             .keep_alive(limits.keep_alive)
             .max_headers(HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER);
+
         let mut http2 = builder.http2();
         http2
             .timer(TokioTimer::new())
@@ -372,6 +374,7 @@ impl ServerConfig {
         if let Some(bytes) = limits.write_buffer {
             http2.max_send_buf_size(bytes);
         }
+
         match self.versions {
             HttpVersions::All => builder,
             HttpVersions::Http2 => builder.http2_only(),
@@ -391,11 +394,11 @@ enum RequestService {
 }
 
 /// Runs a connection and its subtasks until it closes or exceeds its lifetime.
-async fn run<C: Future<Output = Result<(), impl Display>>>(
+async fn drive_connection<C: Future<Output = Result<(), impl Display>>>(
     mut connection: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),
     mut subtasks: Subtasks,
-    mut watch: ConnectionLifetime<'_>,
+    mut lifetime: ConnectionLifetime<'_>,
     stop: &CancellationToken,
 ) {
     loop {
@@ -406,10 +409,11 @@ async fn run<C: Future<Output = Result<(), impl Display>>>(
                 }
                 return;
             }
-            () = stop.cancelled(), if !watch.is_stopping() => watch.stop(),
-            () = sleep_until(watch.next()) => {}
+            () = stop.cancelled(), if !lifetime.is_stopping() => lifetime.stop(),
+            () = sleep_until(lifetime.next()) => {}
         }
-        match watch.verdict() {
+
+        match lifetime.verdict() {
             LifetimeAction::Stay => {}
             LifetimeAction::Leave => shut_down(connection.as_mut()),
             LifetimeAction::Close => return,

@@ -35,8 +35,8 @@ where
     B::Error: Into<AnyError>,
 {
     fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
-        let answer = self.0.clone().oneshot(request);
-        answer
+        let responding = self.0.clone().oneshot(request);
+        responding
             .map(|Ok(response)| response.map(|body| body.map_err(Into::into).boxed_unsync()))
             .boxed()
     }

@@ -27,13 +27,14 @@ impl SignatureAlgorithms {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        let Some(old) = old(certificate) else {
+        let Some(legacy) = parse_v1(certificate) else {
             return verify_tls12_signature(message, certificate, signature, algorithms);
         };
+
         let mut schemes = algorithms.mapping.iter();
         let scheme = schemes.find(|(scheme, _)| *scheme == signature.scheme);
         let candidates = scheme.map_or(&[][..], |(_, candidates)| candidates);
-        if old.has_signed(message, signature.signature(), candidates) {
+        if legacy.has_signed(message, signature.signature(), candidates) {
             Ok(HandshakeSignatureValid::assertion())
         } else {
             Err(CertificateError::BadSignature.into())
@@ -47,9 +48,9 @@ impl SignatureAlgorithms {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        match old(certificate) {
-            Some(old) => {
-                verify_tls13_signature_with_raw_key(message, &old.key(), signature, algorithms)
+        match parse_v1(certificate) {
+            Some(legacy) => {
+                verify_tls13_signature_with_raw_key(message, &legacy.key(), signature, algorithms)
             }
             None => verify_tls13_signature(message, certificate, signature, algorithms),
         }
@@ -61,6 +62,6 @@ impl SignatureAlgorithms {
 }
 
 /// Parses an X.509 v1 certificate, which rustls does not support.
-fn old<'a>(certificate: &'a CertificateDer<'_>) -> Option<CertificateParts<'a>> {
-    CertificateParts::parse(certificate).filter(|found| found.is_v1)
+fn parse_v1<'a>(certificate: &'a CertificateDer<'_>) -> Option<CertificateParts<'a>> {
+    CertificateParts::parse(certificate).filter(|parts| parts.is_v1)
 }

@@ -83,6 +83,7 @@ impl Subtasks {
         let state = &self.shared.state;
         self.shared.task.register(context.waker());
         let mut inner = Context::from_waker(&self.waker);
+
         for _ in 0..ROUNDS_MAX {
             state.swap(POLLING, Ordering::AcqRel);
             self.running.extend(self.shared.started().drain(..));
@@ -94,6 +95,7 @@ impl Subtasks {
                 return Poll::Pending;
             }
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -161,27 +163,29 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecuto
     fn execute(&self, handler: F) {
         let is_heavy = self.is_heavy.clone();
         if is_heavy.load(Ordering::Relaxed) {
-            tokio::spawn(weigh(handler, is_heavy));
+            tokio::spawn(run_timed(handler, is_heavy));
             return;
         }
+
         // Check again, because an earlier request of the same burst may have been expensive.
         self.subtasks.execute(async move {
             if is_heavy.load(Ordering::Relaxed) {
-                drop(tokio::spawn(weigh(handler, is_heavy)))
+                drop(tokio::spawn(run_timed(handler, is_heavy)))
             } else {
-                weigh(handler, is_heavy).await
+                run_timed(handler, is_heavy).await
             }
         });
     }
 }
 
 /// Runs a handler, and records whether it is expensive as soon as that is known.
-async fn weigh(handler: impl Future<Output = ()>, is_heavy: Arc<AtomicBool>) {
-    let (mut handler, mut busy) = (pin!(handler), Duration::ZERO);
+async fn run_timed(handler: impl Future<Output = ()>, is_heavy: Arc<AtomicBool>) {
+    let mut handler = pin!(handler);
+    let mut busy = Duration::ZERO;
     poll_fn(|context| {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let polled = handler.as_mut().poll(context);
-        busy += began.elapsed();
+        busy += started_at.elapsed();
         if polled.is_ready() || busy >= HEAVY {
             is_heavy.store(busy >= HEAVY, Ordering::Relaxed);
         }
@@ -213,44 +217,44 @@ mod tests {
         executor: &RequestExecutor,
         busy: Duration,
     ) -> impl Future<Output = bool> + use<> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         executor.execute(async move {
             std::thread::sleep(busy);
-            tell.send(task::id()).unwrap();
+            sender.send(task::id()).unwrap();
         });
-        async { told.await.unwrap() == task::id() }
+        async { receiver.await.unwrap() == task::id() }
     }
 
     #[tokio::test(start_paused = true)]
     async fn cheap_requests_run_on_the_connection_task() {
-        let places = run(|executor| async {
+        let ran_inline = run(|executor| async {
             let executor = executor.of_requests();
             let first = is_handled_here(&executor, Duration::ZERO).await;
             (first, is_handled_here(&executor, Duration::ZERO).await)
         });
-        assert_eq!(places.await, (false, true));
+        assert_eq!(ran_inline.await, (false, true));
     }
 
     #[tokio::test]
     async fn requests_after_an_expensive_one_get_tasks() {
-        let places = run(|executor| async {
+        let ran_inline = run(|executor| async {
             let executor = executor.of_requests();
             executor.is_heavy.store(false, Ordering::Relaxed);
             let together = [HEAVY; 3].map(|busy| is_handled_here(&executor, busy));
-            let mut places = futures::future::join_all(together).await;
-            places.push(is_handled_here(&executor, Duration::ZERO).await);
-            places
+            let mut ran_inline = futures::future::join_all(together).await;
+            ran_inline.push(is_handled_here(&executor, Duration::ZERO).await);
+            ran_inline
         });
-        assert_eq!(places.await, [true, false, false, false]);
+        assert_eq!(ran_inline.await, [true, false, false, false]);
     }
 
     #[tokio::test]
     async fn panic_ends_only_its_subtask() {
         let heard = run(|executor| async move {
-            let (tell, told) = oneshot::channel();
+            let (sender, receiver) = oneshot::channel();
             executor.execute(async { panic!("in a handler") });
-            executor.execute(async { tell.send(7).unwrap() });
-            told.await
+            executor.execute(async { sender.send(7).unwrap() });
+            receiver.await
         });
         assert_eq!(heard.await, Ok(7));
     }
@@ -270,28 +274,30 @@ mod tests {
     #[tokio::test]
     async fn no_wake_from_another_thread_is_lost() {
         const TIMES: usize = 20_000;
-        let (ask, asked) = std::sync::mpsc::channel::<oneshot::Sender<usize>>();
-        std::thread::spawn(move || asked.iter().try_for_each(|answer| answer.send(1)));
+        let (request_sender, requests) = std::sync::mpsc::channel::<oneshot::Sender<usize>>();
+        std::thread::spawn(move || requests.iter().try_for_each(|response| response.send(1)));
         let sum = run(|executor| async move {
-            let (tell, told) = oneshot::channel();
+            let (sender, receiver) = oneshot::channel();
             executor.execute(async move {
                 let mut sum = 0;
                 for _ in 0..TIMES {
-                    let (answer, answered) = oneshot::channel();
-                    ask.send(answer).unwrap();
+                    let (response, answered) = oneshot::channel();
+                    request_sender.send(response).unwrap();
                     sum += answered.await.unwrap();
                 }
-                tell.send(sum).unwrap();
+                sender.send(sum).unwrap();
             });
-            told.await
+            receiver.await
         });
         assert_eq!(sum.await, Ok(TIMES));
     }
 
     #[test]
     fn subtasks_end_with_their_connection() {
-        let (subtasks, held) = (Subtasks::new(), Arc::new(()));
-        let (executor, holder) = (subtasks.executor(), held.clone());
+        let subtasks = Subtasks::new();
+        let held = Arc::new(());
+        let executor = subtasks.executor();
+        let holder = held.clone();
         subtasks
             .executor()
             .execute(async move { drop((executor, holder)) });

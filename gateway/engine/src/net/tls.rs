@@ -115,6 +115,7 @@ impl ServerTls {
             .chain(clients.ca_certificates().cloned())
             .chain(crl_file.clone().map(PemSource::File))
             .collect();
+
         let interval = match (&clients, settings.reload_interval) {
             (ClientCertificates::Checked { .. }, Duration::ZERO) => REVOCATION_INTERVAL,
             (ClientCertificates::Checked { .. }, interval) => interval.min(REVOCATION_INTERVAL),
@@ -127,9 +128,10 @@ impl ServerTls {
                 ..
             }
         );
-        let make = move || server_config(&settings, &clients, crl_file.as_deref(), protocols);
+
+        let build = move || server_config(&settings, &clients, crl_file.as_deref(), protocols);
         Ok(Self {
-            config: Arc::new(ReloadingConfig::new(interval, files, make)?),
+            config: Arc::new(ReloadingConfig::new(interval, files, build)?),
             identifies_clients,
         })
     }
@@ -195,7 +197,7 @@ impl From<Option<ServerTls>> for ServerTlsHandle {
 /// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct ClientTls {
-    read: OnceLock<ReloadingConfig<ClientConfig>>,
+    loaded: OnceLock<ReloadingConfig<ClientConfig>>,
     settings: TlsSettings,
     skip_verify: bool,
     protocols: &'static [&'static str],
@@ -214,7 +216,7 @@ impl ClientTls {
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
         let tls = Self {
-            read: OnceLock::new(),
+            loaded: OnceLock::new(),
             settings,
             skip_verify,
             protocols,
@@ -238,7 +240,7 @@ impl ClientTls {
             return Self::new(settings, skip_verify, protocols);
         }
         Ok(Self {
-            read: OnceLock::new(),
+            loaded: OnceLock::new(),
             settings,
             skip_verify,
             protocols,
@@ -249,7 +251,7 @@ impl ClientTls {
     /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ClientConfig) -> Self {
         Self {
-            read: OnceLock::from(ReloadingConfig::fixed(config)),
+            loaded: OnceLock::from(ReloadingConfig::fixed(config)),
             settings: TlsSettings::default(),
             skip_verify: false,
             protocols: &[],
@@ -261,7 +263,7 @@ impl ClientTls {
     #[must_use]
     pub fn without_resumption(&self) -> Self {
         Self {
-            read: OnceLock::new(),
+            loaded: OnceLock::new(),
             settings: self.settings.clone(),
             resumes_sessions: false,
             ..*self
@@ -283,14 +285,17 @@ impl ClientTls {
     /// # Errors
     /// If a file is still missing or invalid.
     pub fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        if let Some(read) = self.read.get() {
-            return Ok(read.get());
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded.get());
         }
-        let (settings, skip_verify, protocols) =
-            (self.settings.clone(), self.skip_verify, self.protocols);
-        let (interval, files) = (settings.reload_interval, settings.files().collect());
+
+        let settings = self.settings.clone();
+        let skip_verify = self.skip_verify;
+        let protocols = self.protocols;
+        let interval = settings.reload_interval;
+        let files = settings.files().collect();
         let resumes_sessions = self.resumes_sessions;
-        let make = move || {
+        let build = move || {
             client_config(&settings, skip_verify, protocols).map(|mut config| {
                 if !resumes_sessions {
                     config.resumption = rustls::client::Resumption::disabled();
@@ -298,8 +303,9 @@ impl ClientTls {
                 config
             })
         };
-        let read = ReloadingConfig::new(interval, files, make)?;
-        Ok(self.read.get_or_init(|| read).get())
+
+        let loaded = ReloadingConfig::new(interval, files, build)?;
+        Ok(self.loaded.get_or_init(|| loaded).get())
     }
 }
 
@@ -308,15 +314,15 @@ type ConfigFactory<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 struct ReloadingConfig<T> {
     current: ArcSwap<T>,
     /// `None` if the value is never reloaded.
-    make: Option<Box<ConfigFactory<T>>>,
+    factory: Option<Box<ConfigFactory<T>>>,
     interval: Duration,
     files: Vec<PemSource>,
-    seen: Mutex<FileStates>,
+    file_states: Mutex<FileStates>,
 }
 
 /// The state of the files at the last check.
 struct FileStates {
-    at: Instant,
+    checked_at: Instant,
     stamps: Vec<Option<FileStamp>>,
 }
 
@@ -324,19 +330,19 @@ impl<T> ReloadingConfig<T> {
     fn new(
         interval: Duration,
         files: Vec<PemSource>,
-        make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
+        build: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         // The metadata is taken first, so that a file that changes while it is read is read again.
-        let seen = Mutex::new(FileStates {
-            at: Instant::now(),
+        let file_states = Mutex::new(FileStates {
+            checked_at: Instant::now(),
             stamps: files.iter().map(PemSource::stamp).collect(),
         });
         Ok(Self {
-            current: ArcSwap::from_pointee(make()?),
-            make: Some(Box::new(make)),
+            current: ArcSwap::from_pointee(build()?),
+            factory: Some(Box::new(build)),
             interval,
             files,
-            seen,
+            file_states,
         })
     }
 
@@ -344,21 +350,21 @@ impl<T> ReloadingConfig<T> {
     fn fixed(value: T) -> Self {
         Self {
             current: ArcSwap::from_pointee(value),
-            make: None,
+            factory: None,
             interval: Duration::ZERO,
             files: Vec::new(),
-            seen: Mutex::new(FileStates {
-                at: Instant::now(),
+            file_states: Mutex::new(FileStates {
+                checked_at: Instant::now(),
                 stamps: Vec::new(),
             }),
         }
     }
 
     fn get(&self) -> Arc<T> {
-        if let Some(make) = &self.make
+        if let Some(build) = &self.factory
             && self.is_due()
         {
-            match make() {
+            match build() {
                 Ok(fresh) => self.current.store(Arc::new(fresh)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to reload TLS files; keeping the previous ones");
@@ -373,14 +379,19 @@ impl<T> ReloadingConfig<T> {
         if self.interval.is_zero() {
             return false;
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.at.elapsed() < self.interval {
+
+        let mut file_states = self
+            .file_states
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if file_states.checked_at.elapsed() < self.interval {
             return false;
         }
+
         let stamps: Vec<_> = self.files.iter().map(PemSource::stamp).collect();
-        let have_changed = stamps != seen.stamps;
-        *seen = FileStates {
-            at: Instant::now(),
+        let have_changed = stamps != file_states.stamps;
+        *file_states = FileStates {
+            checked_at: Instant::now(),
             stamps,
         };
         have_changed
@@ -406,6 +417,7 @@ fn server_config(
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
         .map_err(TlsError::IncompatibleSuites)?;
+
     if let Some(ca) = &settings.ca {
         ca.certificates()?;
     }
@@ -414,8 +426,9 @@ fn server_config(
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
-    let shown = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
-    let mut config = builder.with_cert_resolver(shown);
+
+    let own_identity = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
+    let mut config = builder.with_cert_resolver(own_identity);
     config.alpn_protocols = alpn(protocols);
     Ok(LoadedServerTls {
         config: Arc::new(config),
@@ -432,7 +445,8 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
         .map_err(TlsError::IncompatibleSuites)?;
-    let shown = identity(settings, &provider)?;
+
+    let own_identity = identity(settings, &provider)?;
     let builder = if skip_verify {
         builder
             .dangerous()
@@ -445,9 +459,10 @@ fn client_config(
             .dangerous()
             .with_custom_certificate_verifier(verifier)
     };
-    let mut config = match shown {
+
+    let mut config = match own_identity {
         None => builder.with_no_client_auth(),
-        Some(shown) => builder.with_client_cert_resolver(shown),
+        Some(own_identity) => builder.with_client_cert_resolver(own_identity),
     };
     config.alpn_protocols = alpn(protocols);
     Ok(config)
@@ -481,13 +496,13 @@ fn identity(
         (Some(_), None) => Err(TlsError::MissingKey),
         (None, Some(_)) => Err(TlsError::MissingCertificate),
         (Some(certificate), Some(key)) => {
-            let shown = certified(certificate.certificates()?, key.key()?, provider);
-            let shown = shown.map_err(|source| TlsError::KeyPair {
+            let own_identity = certified(certificate.certificates()?, key.key()?, provider);
+            let own_identity = own_identity.map_err(|source| TlsError::KeyPair {
                 certificate: certificate.origin(),
                 key: key.origin(),
                 source,
             })?;
-            Ok(Some(Arc::new(shown.into())))
+            Ok(Some(Arc::new(own_identity.into())))
         }
     }
 }
@@ -499,13 +514,16 @@ fn certified(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, Error> {
     let key = provider.key_provider.load_private_key(key)?;
-    let is_its_own =
-        |old: &CertificateParts<'_>| key.public_key().is_none_or(|key| key == old.key());
+    let matches_key =
+        |legacy: &CertificateParts<'_>| key.public_key().is_none_or(|key| key == legacy.key());
     // rustls skips this check for X.509 v1 certificates, which it cannot parse.
-    let old = chain.first().and_then(CertificateParts::parse);
-    let old = old.filter(|found| found.is_v1).map(|old| is_its_own(&old));
+    let legacy = chain.first().and_then(CertificateParts::parse);
+    let legacy = legacy
+        .filter(|parts| parts.is_v1)
+        .map(|legacy| matches_key(&legacy));
+
     let certified = CertifiedKey::new(chain, key);
-    match (old, certified.keys_match()) {
+    match (legacy, certified.keys_match()) {
         (Some(true), _)
         | (None, Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown))) => Ok(certified),
         (Some(false), _) => Err(InconsistentKeys::KeyMismatch.into()),
@@ -523,6 +541,7 @@ fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVers
     if min > max {
         return Err(TlsError::VersionOrder);
     }
+
     let all: [(u8, &'static SupportedProtocolVersion); 2] = [(OLDEST, &TLS12), (NEWEST, &TLS13)];
     let within = all
         .into_iter()
@@ -541,32 +560,34 @@ pub fn left_out(
     cipher_suites: &[String],
     curves: &[String],
 ) -> Vec<(&'static str, String)> {
-    let mut found = Vec::new();
-    if is_broken(min_version) {
-        let why = format!(
+    let mut warnings = Vec::new();
+    if is_insecure(min_version) {
+        let message = format!(
             "is {min_version:?}, which is insecure: the oldest supported version is TLS 1.2"
         );
-        found.push(("min_version", why));
+        warnings.push(("min_version", message));
     }
+
     let weak = cipher_suites.iter().filter(|name| is_weak(name));
-    found.extend(weak.map(|name| {
-        let why = format!(
+    warnings.extend(weak.map(|name| {
+        let message = format!(
             "has {name:?}, which is ignored: it lacks forward secrecy or authenticated \
                  encryption"
         );
-        ("cipher_suites", why)
+        ("cipher_suites", message)
     }));
+
     if curves.iter().any(|name| name == UNKNOWN_CURVE) {
-        let why = format!(
+        let message = format!(
             "has {UNKNOWN_CURVE:?}, which is ignored: it is not supported for key exchange"
         );
-        found.push(("curve_preferences", why));
+        warnings.push(("curve_preferences", message));
     }
-    found
+    warnings
 }
 
 /// Whether a version is insecure, in any of its spellings.
-fn is_broken(version: &str) -> bool {
+fn is_insecure(version: &str) -> bool {
     matches!(
         version,
         "1.0" | "1.1" | "TLS 1.0" | "TLS 1.1" | "TLS10" | "TLS11"
@@ -619,6 +640,7 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
         suites.retain(|suite| suite.tls13().is_some() || named.contains(&suite.suite()));
         provider.cipher_suites = suites;
     }
+
     let curves = settings.curves.iter();
     let curves = curves.filter(|name| *name != UNKNOWN_CURVE);
     let groups: Vec<_> = curves.map(|name| group(name)).collect::<Result<_, _>>()?;
@@ -631,9 +653,10 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
 fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, TlsError> {
     // rustls writes TLS13_AES_128_GCM_SHA256 where the standard and Go write TLS_AES_....
     let matches = |suite: &&SupportedCipherSuite| {
-        let own = format!("{:?}", suite.suite());
-        own == name || own.replace("TLS13_", "TLS_") == name
+        let suite_name = format!("{:?}", suite.suite());
+        suite_name == name || suite_name.replace("TLS13_", "TLS_") == name
     };
+
     offered
         .iter()
         .find(matches)
@@ -713,10 +736,10 @@ mod tests {
     use super::*;
 
     fn settings() -> TlsSettings {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         TlsSettings {
-            certificate: Some(PemSource::Text(made.cert.pem())),
-            key: Some(PemSource::Text(made.signing_key.serialize_pem())),
+            certificate: Some(PemSource::Text(generated.cert.pem())),
+            key: Some(PemSource::Text(generated.signing_key.serialize_pem())),
             ..TlsSettings::default()
         }
     }
@@ -790,8 +813,8 @@ mod tests {
 
     #[test]
     fn keys_do_not_appear_in_messages() {
-        let shown = format!("{:?}", settings());
-        assert!(!shown.contains("BEGIN"), "{shown}");
+        let own_identity = format!("{:?}", settings());
+        assert!(!own_identity.contains("BEGIN"), "{own_identity}");
         let refusal = refusal(|s| s.key = Some(PemSource::Text("-----BEGIN SECRET".to_owned())));
         assert!(
             !refusal.contains("SECRET") && !refusal.is_empty(),
@@ -842,19 +865,21 @@ mod tests {
         );
         std::fs::write(&path, "no certificate").unwrap();
         assert!(ClientTls::awaiting_files(settings, false, &[]).is_err());
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        std::fs::write(&path, made.cert.pem()).unwrap();
+        let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        std::fs::write(&path, generated.cert.pem()).unwrap();
         assert!(tls.config().is_ok());
     }
 
     #[test]
     fn files_are_reloaded_and_the_last_valid_ones_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));
+        let certificate = folder.path().join("cert");
+        let key = folder.path().join("key");
         let write = || {
-            let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-            std::fs::write(&certificate, made.cert.pem()).unwrap();
-            std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+            let generated =
+                rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+            std::fs::write(&certificate, generated.cert.pem()).unwrap();
+            std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
         };
         write();
         let settings = TlsSettings {

@@ -31,14 +31,14 @@ use super::{
 pub(super) struct TrustedRoots {
     roots: RootCertStore,
     /// The explicitly configured certificates, which may include the peer's own.
-    named: Vec<CertificateDer<'static>>,
+    configured: Vec<CertificateDer<'static>>,
 }
 
 /// Adds the system's CAs.
 pub(super) fn add_system(trusted: &mut TrustedRoots) -> Result<(), TlsError> {
     // Unparsable certificates are skipped, because system stores often contain some.
-    let found = rustls_native_certs::load_native_certs().certs;
-    trusted.roots.add_parsable_certificates(found);
+    let certificates = rustls_native_certs::load_native_certs().certs;
+    trusted.roots.add_parsable_certificates(certificates);
     if trusted.roots.is_empty() {
         return Err(TlsError::NoSystemCa);
     }
@@ -47,17 +47,19 @@ pub(super) fn add_system(trusted: &mut TrustedRoots) -> Result<(), TlsError> {
 
 /// Adds the certificates in `ca`, of which at least one must be usable.
 pub(super) fn add(trusted: &mut TrustedRoots, ca: &PemSource) -> Result<(), TlsError> {
-    let (mut added, mut left_out) = (0, None);
+    let mut added = 0;
+    let mut last_error = None;
     for certificate in ca.certificates()? {
         match trusted.roots.add(certificate.clone()) {
             Ok(()) => {
-                trusted.named.push(certificate);
+                trusted.configured.push(certificate);
                 added += 1;
             }
-            Err(error) => left_out = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    match left_out {
+
+    match last_error {
         Some(source) if added == 0 => Err(TlsError::InvalidCa {
             origin: ca.origin(),
             source,
@@ -75,7 +77,7 @@ impl TrustedRoots {
     pub(super) fn empty() -> Self {
         Self {
             roots: RootCertStore::empty(),
-            named: Vec::new(),
+            configured: Vec::new(),
         }
     }
 
@@ -97,7 +99,7 @@ impl TrustedRoots {
         let webpki = builder.build()?;
         Ok(Arc::new(ServerVerifier {
             webpki,
-            named: self.named,
+            configured: self.configured,
             signatures: SignatureAlgorithms(provider),
         }))
     }
@@ -123,23 +125,23 @@ impl TrustedRoots {
             webpki: builder.build()?,
             roots,
             revoked,
-            named: self.named,
+            configured: self.configured,
             signatures: SignatureAlgorithms(provider),
         }))
     }
 }
 
 /// Whether a certificate is itself configured as a CA. Fails if it is expired or not yet valid.
-fn is_named(
-    named: &[CertificateDer<'static>],
-    shown: &CertificateDer<'_>,
+fn is_configured(
+    configured: &[CertificateDer<'static>],
+    presented: &CertificateDer<'_>,
     now: UnixTime,
 ) -> Result<bool, Error> {
-    if !named.iter().any(|named| named == shown) {
+    if !configured.iter().any(|configured| configured == presented) {
         return Ok(false);
     }
     let certificate =
-        CertificateParts::parse(shown).ok_or(rustls::CertificateError::BadEncoding)?;
+        CertificateParts::parse(presented).ok_or(rustls::CertificateError::BadEncoding)?;
     certificate.check_time(now)?;
     Ok(true)
 }
@@ -147,7 +149,7 @@ fn is_named(
 #[derive(Debug)]
 struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
-    named: Vec<CertificateDer<'static>>,
+    configured: Vec<CertificateDer<'static>>,
     signatures: SignatureAlgorithms,
 }
 
@@ -160,7 +162,7 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if is_named(&self.named, end_entity, now)? {
+        if is_configured(&self.configured, end_entity, now)? {
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
             return Ok(ServerCertVerified::assertion());
         }
@@ -196,22 +198,23 @@ struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     revoked: RevokedCertificates,
-    named: Vec<CertificateDer<'static>>,
+    configured: Vec<CertificateDer<'static>>,
     signatures: SignatureAlgorithms,
 }
 
 impl ClientVerifier {
     /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
-    fn is_signed_v1(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let Some(old) = CertificateParts::parse(shown).filter(|found| found.is_v1) else {
+    fn is_signed_v1(&self, presented: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
+        let Some(legacy) = CertificateParts::parse(presented).filter(|parts| parts.is_v1) else {
             return Ok(false);
         };
+
         let algorithms = &self.signatures.0.signature_verification_algorithms;
         let mut roots = self.roots.roots.iter();
-        if !roots.any(|root| old.is_signed_by(root, algorithms)) {
+        if !roots.any(|root| legacy.is_signed_by(root, algorithms)) {
             return Ok(false);
         }
-        old.check_time(now)?;
+        legacy.check_time(now)?;
         Ok(true)
     }
 }
@@ -242,7 +245,10 @@ impl ClientCertVerifier for ClientVerifier {
         {
             return Err(rustls::CertificateError::Revoked.into());
         }
-        if is_named(&self.named, end_entity, now)? || self.is_signed_v1(end_entity, now)? {
+
+        if is_configured(&self.configured, end_entity, now)?
+            || self.is_signed_v1(end_entity, now)?
+        {
             return Ok(ClientCertVerified::assertion());
         }
         self.webpki
@@ -297,12 +303,12 @@ mod tests {
     }
 
     /// Returns an X.509 v1 certificate and its key.
-    fn old(issuer: &Issuer) -> (PemSource, PemSource) {
+    fn issue_v1(issuer: &Issuer) -> (PemSource, PemSource) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let new = params.signed_by(&key, issuer).unwrap();
-        let old = to_v1(new.der(), issuer.key());
-        (pem(&[old]), PemSource::Text(key.serialize_pem()))
+        let legacy = to_v1(new.der(), issuer.key());
+        (pem(&[legacy]), PemSource::Text(key.serialize_pem()))
     }
 
     fn own(issuer: &Issuer) -> (PemSource, PemSource) {
@@ -350,33 +356,39 @@ mod tests {
         let both = async { tokio::join!(serving, asking) };
         let both = tokio::time::timeout(Duration::from_secs(10), both).await;
         // The client's error has the cause; the server only sees a closed connection.
-        let (served, asked) = both.unwrap();
-        asked.and(served)
+        let (served, connected) = both.unwrap();
+        connected.and(served)
     }
 
     #[tokio::test]
     async fn self_signed_server_certificate_can_be_trusted() {
-        let (ours, other) = (issuer("localhost"), issuer("elsewhere"));
-        for (shown, trusted, expected) in [
+        let ours = issuer("localhost");
+        let other = issuer("elsewhere");
+        for (presented, trusted, expected) in [
             (&ours, &ours, ""),
             (&other, &other, "not valid for name"),
             (&ours, &other, "invalid peer certificate"),
         ] {
-            let server = settings(None, Some(own(shown)), "");
+            let server = settings(None, Some(own(presented)), "");
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             let client = ClientTls::new(settings(Some(trusted), None, ""), false, &[]).unwrap();
-            let said = meet(&server, &client).await.err().unwrap_or_default();
-            assert_eq!(said.is_empty(), expected.is_empty(), "{said}");
+            let error_message = meet(&server, &client).await.err().unwrap_or_default();
+            assert_eq!(
+                error_message.is_empty(),
+                expected.is_empty(),
+                "{error_message}"
+            );
             assert!(
-                said.contains(expected),
-                "{said:?} does not contain {expected:?}"
+                error_message.contains(expected),
+                "{error_message:?} does not contain {expected:?}"
             );
         }
     }
 
     #[tokio::test]
     async fn v1_certificates_are_accepted_as_in_go() {
-        let (ours, other) = (issuer("localhost"), issuer("localhost"));
+        let ours = issuer("localhost");
+        let other = issuer("localhost");
         for version in ["1.2", "1.3"] {
             let clients = ClientCertificates::Checked {
                 required: true,
@@ -385,13 +397,13 @@ mod tests {
             let server = settings(None, Some(own(&ours)), version);
             let server = ServerTls::new(server, clients, &[]).unwrap();
             for (signer, is_let_in) in [(&ours, true), (&other, false)] {
-                let client = settings(Some(&ours), Some(old(signer)), version);
+                let client = settings(Some(&ours), Some(issue_v1(signer)), version);
                 let client = ClientTls::new(client, false, &[]).unwrap();
                 let met = meet(&server, &client).await;
                 assert_eq!(met.is_ok(), is_let_in, "{version}: {met:?}");
             }
             // A v1 server certificate is only accepted without verification.
-            let server = settings(None, Some(old(&ours)), version);
+            let server = settings(None, Some(issue_v1(&ours)), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             for skips in [true, false] {
                 let client = ClientTls::new(settings(Some(&ours), None, version), skips, &[]);
@@ -405,7 +417,8 @@ mod tests {
     async fn p521_certificates_are_accepted() {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
-        let (leaf_params, leaf_key) = (params.clone(), key());
+        let leaf_params = params.clone();
+        let leaf_key = key();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let ca = Issuer::self_signed(params, key()).unwrap();
         let leaf = leaf_params.signed_by(&leaf_key, &ca).unwrap();

@@ -49,31 +49,33 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
 /// Splits a URL into the URL without credentials, and the credentials.
 pub fn without_account(uri: &Uri) -> (Uri, Option<UrlCredentials>) {
     let authority = uri.authority().map_or("", Authority::as_str);
-    let Some((account, place)) = authority.rsplit_once('@') else {
+    let Some((credentials, host_and_port)) = authority.rsplit_once('@') else {
         return (uri.clone(), None);
     };
+
     let text = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let (name, password) = account.split_once(':').unwrap_or((account, ""));
-    let account = UrlCredentials {
+    let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let credentials = UrlCredentials {
         name: text(name),
         password: Secret::new(text(password)),
     };
+
     let mut parts = uri.clone().into_parts();
-    parts.authority = place.parse().ok();
+    parts.authority = host_and_port.parse().ok();
     let plain = Uri::from_parts(parts).unwrap_or_default();
-    (plain, Some(account))
+    (plain, Some(credentials))
 }
 
 /// Returns the URL with an explicit port.
 pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
-    let (host, port) = place(uri)?;
+    let (host, port) = host_and_port(uri)?;
     let mut parts = uri.clone().into_parts();
     parts.authority = format!("{host}:{port}").parse().ok();
     Uri::from_parts(parts).ok()
 }
 
 /// Returns the host as it is written, and the explicit or default port.
-pub(super) fn place(uri: &Uri) -> Option<(&str, u16)> {
+pub(super) fn host_and_port(uri: &Uri) -> Option<(&str, u16)> {
     let port = uri.port_u16().unwrap_or_else(|| usual_port(uri));
     Some((uri.host()?, port))
 }
@@ -112,10 +114,13 @@ mod tests {
 
     #[test]
     fn credentials_are_removed_from_the_url() {
-        let (plain, account) = without_account(&uri("https://me%40x:a:b@host:1/p?q"));
-        let account = account.unwrap();
+        let (plain, credentials) = without_account(&uri("https://me%40x:a:b@host:1/p?q"));
+        let credentials = credentials.unwrap();
         assert_eq!(plain, "https://host:1/p?q");
-        assert_eq!((&*account.name, account.password.expose()), ("me@x", "a:b"));
+        assert_eq!(
+            (&*credentials.name, credentials.password.expose()),
+            ("me@x", "a:b")
+        );
         assert_eq!(
             without_account(&uri("http://host/")),
             (uri("http://host/"), None)

@@ -25,6 +25,7 @@ impl VerifiedClient {
         let Ok((_, certificate)) = x509_parser::parse_x509_certificate(der) else {
             return Arc::default();
         };
+
         let subject = certificate.subject();
         let text =
             |value: &AttributeTypeAndValue<'_>| value.as_str().unwrap_or_default().to_owned();
@@ -34,6 +35,7 @@ impl VerifiedClient {
             organizational_unit: subject.iter_organizational_unit().map(text).collect(),
             ..Self::default()
         };
+
         let extension = certificate.subject_alternative_name().ok().flatten();
         for name in extension
             .iter()

@@ -40,7 +40,7 @@ impl<'a> CertificateParts<'a> {
     pub(super) fn check_time(&self, now: UnixTime) -> Result<(), rustls::Error> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let validity = self.parsed.validity();
-        let wrong = match (
+        let error = match (
             validity.not_before.timestamp(),
             validity.not_after.timestamp(),
         ) {
@@ -48,7 +48,7 @@ impl<'a> CertificateParts<'a> {
             (_, until) if now > until => rustls::CertificateError::Expired,
             _ => return Ok(()),
         };
-        Err(wrong.into())
+        Err(error.into())
     }
 
     /// Whether `authority` signed this certificate.
@@ -62,6 +62,7 @@ impl<'a> CertificateParts<'a> {
         if !issuer.is_ok_and(|(_, issuer)| issuer.data == authority.subject.as_ref()) {
             return false;
         }
+
         let Ok((rest, key_type)) =
             AlgorithmIdentifier::from_der(&authority.subject_public_key_info)
         else {
@@ -70,10 +71,9 @@ impl<'a> CertificateParts<'a> {
         let Ok((_, key)) = BitString::from_der(rest) else {
             return false;
         };
-        let (signed, signature) = (
-            self.parsed.tbs_certificate.as_ref(),
-            &self.parsed.signature_value.data,
-        );
+
+        let signed = self.parsed.tbs_certificate.as_ref();
+        let signature = &self.parsed.signature_value.data;
         algorithms.all.iter().any(|algorithm| {
             is_same_algorithm(
                 &self.parsed.signature_algorithm,
@@ -163,8 +163,8 @@ pub(super) mod tests {
         let mut params = CertificateParams::new(vec!["a".to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(1999, 12, 31);
         params.not_after = rcgen::date_time_ymd(2050, 1, 1);
-        let made = params.signed_by(&KeyPair::generate().unwrap(), &ours);
-        let new = made.unwrap().der().clone();
+        let generated = params.signed_by(&KeyPair::generate().unwrap(), &ours);
+        let new = generated.unwrap().der().clone();
         let old = to_v1(&new, ours.key());
         let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
         let algorithms = default_provider().signature_verification_algorithms;

@@ -10,15 +10,16 @@ pub fn wants_open_metrics(accept: &str) -> bool {
     let quality = |kind: &str| {
         let entries = accept.split(',').filter_map(|entry| {
             let mut parts = entry.split(';').map(str::trim);
-            let is_meant = parts.next()?.eq_ignore_ascii_case(kind);
+            let is_match = parts.next()?.eq_ignore_ascii_case(kind);
             let quality = parts.find_map(|part| part.strip_prefix("q="));
             let quality = quality.map_or(Some(1.0), |quality| quality.parse::<f32>().ok());
-            quality.filter(|_| is_meant)
+            quality.filter(|_| is_match)
         });
         entries.fold(0.0, f32::max)
     };
-    let open = quality("application/openmetrics-text");
-    open > 0.0 && open >= quality("text/plain")
+
+    let open_metrics = quality("application/openmetrics-text");
+    open_metrics > 0.0 && open_metrics >= quality("text/plain")
 }
 
 /// Converts OpenMetrics to the classic format. Counter families take the name of their series, and
@@ -41,8 +42,8 @@ pub fn classic(open_metrics: &str) -> String {
                     "stateset" => ("", "gauge"),
                     _ => ("", kind),
                 };
-                if let Some((of, text)) = help.take()
-                    && of == name
+                if let Some((family, text)) = help.take()
+                    && family == name
                 {
                     let text = text.replace("\\\"", "\"");
                     let _ = writeln!(page, "# HELP {name}{suffix} {text}");
@@ -65,13 +66,14 @@ pub fn classic(open_metrics: &str) -> String {
 
 /// The offset at which a series' name and labels end. Quoted values may contain any character.
 fn end_of_series(line: &str) -> usize {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    for (at, letter) in line.char_indices() {
-        match letter {
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for (offset, character) in line.char_indices() {
+        match character {
             _ if is_escaped => is_escaped = false,
             '\\' if is_quoted => is_escaped = true,
             '"' => is_quoted = !is_quoted,
-            ' ' if !is_quoted => return at,
+            ' ' if !is_quoted => return offset,
             _ => {}
         }
     }
@@ -84,13 +86,13 @@ mod tests {
 
     #[test]
     fn converts_to_the_classic_format() {
-        let open = "# HELP lines Lines of \\\"all\\\".\n# TYPE lines counter\n\
+        let open_metrics = "# HELP lines Lines of \\\"all\\\".\n# TYPE lines counter\n\
                     lines_total{text=\"a } # {b=\\\"\"} 5 # {id=\"x\"} 1.0 2.0\nlines_created 7\n\
                     # TYPE build info\nbuild_info{v=\"1\"} 1\n\
                     # TYPE size_bytes gauge\n# UNIT size_bytes bytes\nsize_bytes 3\n\
                     # TYPE other unknown\nother 1\n# EOF\n";
         assert_eq!(
-            classic(open),
+            classic(open_metrics),
             "# HELP lines_total Lines of \"all\".\n# TYPE lines_total counter\n\
              lines_total{text=\"a } # {b=\\\"\"} 5\n# TYPE build_info gauge\nbuild_info{v=\"1\"} 1\n\
              # TYPE size_bytes gauge\nsize_bytes 3\n# TYPE other untyped\nother 1\n"

@@ -55,14 +55,14 @@ pub struct InternalLogBuffer {
 #[derive(Debug, Default)]
 struct LogBufferState {
     buffer: Mutex<LineBuffer>,
-    more: Notify,
+    lines_added: Notify,
 }
 
 #[derive(Debug)]
 struct LineBuffer {
     lines: VecDeque<InternalLogLine>,
     bytes: usize,
-    lost: u64,
+    dropped: u64,
     /// Whether lines are buffered. This is true at startup, because the configuration may forward
     /// them.
     is_open: bool,
@@ -75,7 +75,7 @@ impl Default for LineBuffer {
         Self {
             lines: VecDeque::new(),
             bytes: 0,
-            lost: 0,
+            dropped: 0,
             is_open: true,
             subscription: 0,
         }
@@ -91,7 +91,7 @@ impl LineBuffer {
                 break;
             };
             self.bytes -= oldest.text.len();
-            self.lost += u64::from(self.subscription > 0);
+            self.dropped += u64::from(self.subscription > 0);
         }
     }
 
@@ -136,21 +136,21 @@ pub struct LogSubscription {
 }
 
 impl LogSubscription {
-    /// Waits for lines and returns at most `most`, oldest first. Returns none once the subscription
+    /// Waits for lines and returns at most `limit`, oldest first. Returns none once the subscription
     /// is replaced.
-    pub async fn take(&self, most: usize) -> Vec<InternalLogLine> {
+    pub async fn take(&self, limit: usize) -> Vec<InternalLogLine> {
         loop {
-            let more = self.shared.more.notified();
+            let lines_added = self.shared.lines_added.notified();
             {
                 let mut buffer = self.shared.buffer();
                 if buffer.subscription != self.number {
                     return Vec::new();
                 }
                 if !buffer.lines.is_empty() {
-                    return take(&mut buffer, most);
+                    return drain_lines(&mut buffer, limit);
                 }
             }
-            more.await;
+            lines_added.await;
         }
     }
 
@@ -158,7 +158,7 @@ impl LogSubscription {
     pub fn rest(&self) -> Vec<InternalLogLine> {
         let mut buffer = self.shared.buffer();
         if buffer.subscription == self.number {
-            take(&mut buffer, LINES_MAX)
+            drain_lines(&mut buffer, LINES_MAX)
         } else {
             Vec::new()
         }
@@ -166,7 +166,7 @@ impl LogSubscription {
 
     /// Counts lines that could not be forwarded.
     pub fn lose(&self, lines: usize) {
-        self.shared.buffer().lost += lines as u64;
+        self.shared.buffer().dropped += lines as u64;
     }
 }
 
@@ -179,11 +179,11 @@ impl Drop for LogSubscription {
     }
 }
 
-fn take(buffer: &mut LineBuffer, most: usize) -> Vec<InternalLogLine> {
-    let count = buffer.lines.len().min(most);
-    let taken: Vec<InternalLogLine> = buffer.lines.drain(..count).collect();
-    buffer.bytes -= taken.iter().map(|line| line.text.len()).sum::<usize>();
-    taken
+fn drain_lines(buffer: &mut LineBuffer, limit: usize) -> Vec<InternalLogLine> {
+    let count = buffer.lines.len().min(limit);
+    let drained: Vec<InternalLogLine> = buffer.lines.drain(..count).collect();
+    buffer.bytes -= drained.iter().map(|line| line.text.len()).sum::<usize>();
+    drained
 }
 
 impl LogBufferState {
@@ -192,11 +192,12 @@ impl LogBufferState {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, text: &[u8]) {
+    fn push_line(&self, text: &[u8]) {
         let mut buffer = self.buffer();
         if !buffer.is_open {
             return;
         }
+
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -205,7 +206,7 @@ impl LogBufferState {
             text: String::from_utf8_lossy(text).trim_end().to_owned(),
         });
         drop(buffer);
-        self.more.notify_waiters();
+        self.lines_added.notify_waiters();
     }
 }
 
@@ -224,7 +225,7 @@ impl LogWriter {
 /// Writes one line.
 #[derive(Debug)]
 pub(super) struct LineWriter<'a> {
-    keeps: Option<&'a LogBufferState>,
+    buffer: Option<&'a LogBufferState>,
 }
 
 impl<'a> MakeWriter<'a> for LogWriter {
@@ -233,13 +234,13 @@ impl<'a> MakeWriter<'a> for LogWriter {
     fn make_writer(&'a self) -> LineWriter<'a> {
         let is_quiet = QUIET.try_with(|()| ()).is_ok();
         LineWriter {
-            keeps: (!is_quiet).then_some(&*self.lines.shared),
+            buffer: (!is_quiet).then_some(&*self.lines.shared),
         }
     }
 
     fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LineWriter<'a> {
         match metadata.target() {
-            SHOWN => LineWriter { keeps: None },
+            SHOWN => LineWriter { buffer: None },
             _ => self.make_writer(),
         }
     }
@@ -248,8 +249,8 @@ impl<'a> MakeWriter<'a> for LogWriter {
 impl io::Write for LineWriter<'_> {
     /// The subscriber writes one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Some(shared) = self.keeps {
-            shared.keep(line);
+        if let Some(shared) = self.buffer {
+            shared.push_line(line);
         }
         // A closed standard error must not stop buffering.
         let _ = io::stderr().write_all(line);
@@ -271,7 +272,7 @@ impl fmt::Debug for DroppedCounter {
 
 impl Collector for DroppedCounter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        ConstCounter::new(self.0.buffer().lost).encode(encoder.encode_descriptor(
+        ConstCounter::new(self.0.buffer().dropped).encode(encoder.encode_descriptor(
             "corten_logging_lines_dropped",
             "Number of Corten's own log lines that were not forwarded to the write_to receivers",
             None,
@@ -291,24 +292,24 @@ mod tests {
     #[tokio::test]
     async fn startup_lines_are_kept_for_the_first_subscriber() {
         let lines = InternalLogBuffer::default();
-        lines.shared.keep(b"starting\n");
+        lines.shared.push_line(b"starting\n");
         let wanted = lines.want();
         lines.configured();
-        lines.shared.keep(b"ready\n");
+        lines.shared.push_line(b"ready\n");
         assert_eq!(messages(&wanted.take(1).await), ["starting"]);
         assert_eq!(messages(&wanted.take(9).await), ["ready"]);
         // A new subscription takes over, and dropping the old one does not affect it.
         let next = lines.want();
-        lines.shared.keep(b"reloaded\n");
+        lines.shared.push_line(b"reloaded\n");
         assert!(wanted.take(9).await.is_empty());
         drop(wanted);
         assert_eq!(messages(&next.rest()), ["reloaded"]);
         drop(next);
-        lines.shared.keep(b"unwanted\n");
+        lines.shared.push_line(b"unwanted\n");
         assert!(lines.want().rest().is_empty());
 
         let lines = InternalLogBuffer::default();
-        lines.shared.keep(b"starting\n");
+        lines.shared.push_line(b"starting\n");
         lines.configured();
         assert!(lines.want().rest().is_empty());
     }
@@ -318,17 +319,17 @@ mod tests {
         let lines = InternalLogBuffer::default();
         let wanted = lines.want();
         for number in 0..LINES_MAX + 3 {
-            lines.shared.keep(format!("{number}\n").as_bytes());
+            lines.shared.push_line(format!("{number}\n").as_bytes());
         }
         let rest = wanted.rest();
         assert_eq!((rest.len(), &*rest[0].text), (LINES_MAX, "3"));
-        assert_eq!(lines.shared.buffer().lost, 3);
+        assert_eq!(lines.shared.buffer().dropped, 3);
         let long = vec![b'x'; BYTES_MAX / 2 + 1];
         for _ in 0..3 {
-            lines.shared.keep(&long);
+            lines.shared.push_line(&long);
         }
         assert_eq!(wanted.rest().len(), 1);
-        assert_eq!(lines.shared.buffer().lost, 5);
+        assert_eq!(lines.shared.buffer().dropped, 5);
         assert_eq!(lines.shared.buffer().bytes, 0);
     }
 
@@ -336,8 +337,8 @@ mod tests {
     async fn quiet_lines_are_not_buffered() {
         let lines = InternalLogBuffer::default();
         let writer = LogWriter::new(lines.clone());
-        assert!(writer.make_writer().keeps.is_some());
-        let kept = quietly(async { writer.make_writer().keeps.is_some() }).await;
-        assert!(!kept);
+        assert!(writer.make_writer().buffer.is_some());
+        let is_buffered = quietly(async { writer.make_writer().buffer.is_some() }).await;
+        assert!(!is_buffered);
     }
 }

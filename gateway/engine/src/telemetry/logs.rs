@@ -127,7 +127,7 @@ impl LogHandle {
     pub fn start() -> Self {
         static STARTED: OnceLock<LogHandle> = OnceLock::new();
         let start = || {
-            let (logs, layers) = Self::made();
+            let (logs, layers) = Self::with_layers();
             let _ = tracing_subscriber::registry().with(layers).try_init();
             logs
         };
@@ -136,13 +136,14 @@ impl LogHandle {
 
     /// A handle that is not installed, for validation.
     pub fn unstarted() -> Self {
-        Self::made().0
+        Self::with_layers().0
     }
 
-    fn made() -> (Self, Layers) {
+    fn with_layers() -> (Self, Layers) {
         let settings = LogSettings::default();
         let (filter, handle) = reload::Layer::new(filter(settings.level));
         let is_json = Arc::new(AtomicBool::new(settings.format == LogFormat::Json));
+
         let lines = InternalLogBuffer::default();
         let line = LineFormatter {
             is_json: is_json.clone(),
@@ -152,6 +153,7 @@ impl LogHandle {
             .event_format(line)
             // Log lines do not include spans, so this layer does not enable any.
             .with_filter(filter.and(filter_fn(|metadata| metadata.is_event())));
+
         let (spans, span_layer) = TracingHandle::new();
         let logs = Self {
             filter: handle,
@@ -212,28 +214,31 @@ where
     ) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
+
         let mut fields = LogFields {
             map: Map::new(),
-            whole: event.metadata().target() == SHOWN,
+            is_verbatim: event.metadata().target() == SHOWN,
         };
         fields.map.insert("ts".into(), time.into());
         fields
             .map
-            .insert("level".into(), level_word(*event.metadata().level()).into());
+            .insert("level".into(), level_name(*event.metadata().level()).into());
         fields.map.insert("msg".into(), "".into());
         event.record(&mut fields);
+
         if self.is_json.load(Ordering::Relaxed) {
             return writeln!(writer, "{}", Value::Object(fields.map));
         }
-        for (number, (name, value)) in fields.map.iter().enumerate() {
-            let space = if number == 0 { "" } else { " " };
+
+        for (index, (name, value)) in fields.map.iter().enumerate() {
+            let space = if index == 0 { "" } else { " " };
             write!(writer, "{space}{name}={}", logfmt(value))?;
         }
         writeln!(writer)
     }
 }
 
-fn level_word(level: tracing::Level) -> &'static str {
+fn level_name(level: tracing::Level) -> &'static str {
     match level {
         tracing::Level::ERROR => "error",
         tracing::Level::WARN => "warn",
@@ -247,8 +252,8 @@ fn level_word(level: tracing::Level) -> &'static str {
 fn logfmt(value: &Value) -> String {
     match value {
         Value::String(text) => {
-            let bare = |c: char| !c.is_control() && !c.is_whitespace() && c != '"' && c != '=';
-            if !text.is_empty() && text.chars().all(bare) {
+            let is_plain = |c: char| !c.is_control() && !c.is_whitespace() && c != '"' && c != '=';
+            if !text.is_empty() && text.chars().all(is_plain) {
                 text.clone()
             } else {
                 value.to_string()
@@ -261,7 +266,7 @@ fn logfmt(value: &Value) -> String {
 struct LogFields {
     map: Map<String, Value>,
     /// Whether to skip truncation and redaction.
-    whole: bool,
+    is_verbatim: bool,
 }
 
 impl LogFields {
@@ -275,12 +280,12 @@ impl LogFields {
     }
 
     fn put_text(&mut self, field: &Field, mut text: String) {
-        if !self.whole
-            && let Cow::Owned(shown) = super::redact::text(&text)
+        if !self.is_verbatim
+            && let Cow::Owned(redacted) = super::redact::text(&text)
         {
-            text = shown;
+            text = redacted;
         }
-        if text.len() > VALUE_LENGTH_MAX && field.name() != "message" && !self.whole {
+        if text.len() > VALUE_LENGTH_MAX && field.name() != "message" && !self.is_verbatim {
             text.truncate(text.floor_char_boundary(VALUE_LENGTH_MAX));
             text.push_str("...");
         }
@@ -324,8 +329,8 @@ mod tests {
             ("say \"hi\"", "\"say \\\"hi\\\"\""),
             ("\u{1b}[31m", "\"\\u001b[31m\""),
         ];
-        for (text, shown) in cases {
-            assert_eq!(logfmt(&Value::from(text)), shown);
+        for (text, redacted) in cases {
+            assert_eq!(logfmt(&Value::from(text)), redacted);
         }
     }
 }

@@ -70,7 +70,7 @@ impl MetricsRegistry {
         self.register(name, help, Family::default)
     }
 
-    /// Like [`MetricsRegistry::family`], for histograms created by `make`.
+    /// Like [`MetricsRegistry::family`], for histograms created by `create`.
     ///
     /// # Panics
     ///
@@ -79,20 +79,20 @@ impl MetricsRegistry {
         &self,
         name: &'static str,
         help: &str,
-        make: fn() -> Histogram,
+        create: fn() -> Histogram,
     ) -> Family<L, Histogram>
     where
         Family<L, Histogram>: Metric,
         L: Clone + Eq + std::hash::Hash + Send + Sync + 'static,
     {
-        self.register(name, help, || Family::new_with_constructor(make))
+        self.register(name, help, || Family::new_with_constructor(create))
     }
 
     fn register<L, M>(
         &self,
         name: &'static str,
         help: &str,
-        make: impl FnOnce() -> Family<L, M>,
+        create: impl FnOnce() -> Family<L, M>,
     ) -> Family<L, M>
     where
         Family<L, M>: Metric + Clone,
@@ -101,7 +101,7 @@ impl MetricsRegistry {
     {
         let shared = &mut *self.lock();
         let family = shared.families.entry(name).or_insert_with(|| {
-            let family = make();
+            let family = create();
             shared.registry.register(name, help, family.clone());
             Box::new(family)
         });
@@ -120,11 +120,11 @@ impl MetricsRegistry {
         &self,
         name: &'static str,
         help: &str,
-        make: impl FnOnce() -> M,
+        create: impl FnOnce() -> M,
     ) -> M {
         let shared = &mut *self.lock();
         let metric = shared.families.entry(name).or_insert_with(|| {
-            let metric = make();
+            let metric = create();
             shared.registry.register(name, help, metric.clone());
             Box::new(metric)
         });
@@ -147,14 +147,19 @@ impl MetricsRegistry {
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         let components: Vec<_> = {
-            let own = self.lock();
-            text::encode_registry(&mut text, &own.registry)?;
-            own.components.values().filter_map(Weak::upgrade).collect()
+            let state = self.lock();
+            text::encode_registry(&mut text, &state.registry)?;
+            state
+                .components
+                .values()
+                .filter_map(Weak::upgrade)
+                .collect()
         };
         for shared in components {
             text::encode_registry(&mut text, &Self { shared }.lock().registry)?;
         }
-        let mut page = grouped(&text);
+
+        let mut page = group_by_family(&text);
         text::encode_eof(&mut page)?;
         Ok(with_old_names(&page))
     }
@@ -166,16 +171,18 @@ impl MetricsRegistry {
 }
 
 /// Merges repeated families, so that each appears once with all of its series.
-fn grouped(text: &str) -> String {
+fn group_by_family(text: &str) -> String {
     let mut families: IndexMap<&str, Vec<&str>> = IndexMap::new();
-    let (mut at, mut is_first) = (0, true);
+    let mut index = 0;
+    let mut is_first = true;
     for line in text.split_inclusive('\n') {
         if let Some(help) = line.strip_prefix("# HELP ") {
             let family = families.entry(help.split(' ').next().unwrap_or_default());
-            (at, is_first) = (family.index(), matches!(family, Entry::Vacant(_)));
+            index = family.index();
+            is_first = matches!(family, Entry::Vacant(_));
             family.or_default();
         }
-        if let Some((_, lines)) = families.get_index_mut(at)
+        if let Some((_, lines)) = families.get_index_mut(index)
             && (is_first || !line.starts_with('#'))
         {
             lines.push(line);
@@ -204,11 +211,11 @@ mod tests {
             family.get_or_create(&[("id", id.to_owned())]).inc();
             metrics
         };
-        let (a, _b, _again) = (count("a"), count("b"), count("b"));
-        let (head, rest) = (
-            "# HELP lines Lines.\n# TYPE lines counter\n",
-            "lines_total{id=\"b\"} 2\n# EOF\n",
-        );
+        let a = count("a");
+        let _b = count("b");
+        let _again = count("b");
+        let head = "# HELP lines Lines.\n# TYPE lines counter\n";
+        let rest = "lines_total{id=\"b\"} 2\n# EOF\n";
         assert_eq!(
             process.encode().unwrap(),
             format!("{head}lines_total{{id=\"a\"}} 1\n{rest}")

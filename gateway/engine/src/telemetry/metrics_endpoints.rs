@@ -61,6 +61,7 @@ impl ScrapeQuery {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (text(name), text(value))
         });
+
         let seconds = headers.get(TIMEOUT_HEADER);
         let seconds = seconds.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
         Self {
@@ -71,14 +72,14 @@ impl ScrapeQuery {
 
     /// The first value of a parameter.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let found = self.parameters.iter().find(|(key, _)| key == name);
-        found.map(|(_, value)| value.as_str())
+        let matching = self.parameters.iter().find(|(key, _)| key == name);
+        matching.map(|(_, value)| value.as_str())
     }
 
     /// All values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let found = self.parameters.iter().filter(move |(key, _)| key == name);
-        found.map(|(_, value)| value.as_str())
+        let matching = self.parameters.iter().filter(move |(key, _)| key == name);
+        matching.map(|(_, value)| value.as_str())
     }
 }
 
@@ -97,7 +98,7 @@ pub struct MetricsEndpoints {
 #[derive(Default)]
 struct EndpointTable {
     /// Handlers by path. The number distinguishes an instance from its replacement.
-    shown: RwLock<HashMap<String, (u64, Show)>>,
+    endpoints: RwLock<HashMap<String, (u64, Show)>>,
     number: AtomicU64,
 }
 
@@ -111,15 +112,15 @@ impl MetricsEndpoints {
     pub fn open<F>(
         &self,
         id: &str,
-        show: impl Fn(&ScrapeQuery) -> F + Send + Sync + 'static,
+        handler: impl Fn(&ScrapeQuery) -> F + Send + Sync + 'static,
     ) -> EndpointGuard
     where
         F: Future<Output = Result<MetricsEndpoint, ComponentError>> + Send + 'static,
     {
         let path = Self::path_of(id);
         let number = self.shared.number.fetch_add(1, Ordering::Relaxed);
-        let show: Show = Arc::new(move |query| Box::pin(show(query)));
-        self.with(|shown| shown.insert(path.clone(), (number, show)));
+        let handler: Show = Arc::new(move |query| Box::pin(handler(query)));
+        self.with(|endpoints| endpoints.insert(path.clone(), (number, handler)));
         EndpointGuard {
             metrics_endpoints: self.clone(),
             path,
@@ -130,16 +131,18 @@ impl MetricsEndpoints {
     /// Starts a scrape of `url`, or returns `None` if it has no handler. Dropping the future
     /// cancels the scrape.
     pub fn scrape(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
-        let shown = self.shared.shown.read();
-        let shown = shown.unwrap_or_else(PoisonError::into_inner);
-        let show = shown.get(url.path()).map(|(_, show)| show.clone());
-        drop(shown);
-        show.map(|show| show(&ScrapeQuery::of(url, headers)))
+        let endpoints = self.shared.endpoints.read();
+        let endpoints = endpoints.unwrap_or_else(PoisonError::into_inner);
+        let handler = endpoints
+            .get(url.path())
+            .map(|(_, handler)| handler.clone());
+        drop(endpoints);
+        handler.map(|handler| handler(&ScrapeQuery::of(url, headers)))
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {
-        let shown = self.shared.shown.write();
-        action(&mut shown.unwrap_or_else(PoisonError::into_inner))
+        let endpoints = self.shared.endpoints.write();
+        action(&mut endpoints.unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -159,12 +162,12 @@ pub struct EndpointGuard {
 
 impl Drop for EndpointGuard {
     fn drop(&mut self) {
-        self.metrics_endpoints.with(|shown| {
-            if shown
+        self.metrics_endpoints.with(|endpoints| {
+            if endpoints
                 .get(&self.path)
                 .is_some_and(|(number, _)| *number == self.number)
             {
-                shown.remove(&self.path);
+                endpoints.remove(&self.path);
             }
         });
     }
@@ -179,9 +182,10 @@ mod tests {
     #[tokio::test]
     async fn latest_registration_serves_the_path() {
         let metrics_endpoints = MetricsEndpoints::default();
-        let show = |body: &'static str| {
+        let handler = |body: &'static str| {
             move |query: &ScrapeQuery| {
-                let (all, patience) = (query.all("a"), query.patience);
+                let all = query.all("a");
+                let patience = query.patience;
                 let body = format!("{body} {:?} {patience:?}", all.collect::<Vec<_>>());
                 let exhibit = MetricsEndpoint {
                     content_type: "text/plain",
@@ -199,12 +203,12 @@ mod tests {
             .unwrap();
         let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9.5"))]);
         let look = async || match metrics_endpoints.scrape(&url, &headers) {
-            Some(shown) => String::from_utf8(shown.await.unwrap().body.to_vec()).unwrap(),
+            Some(endpoints) => String::from_utf8(endpoints.await.unwrap().body.to_vec()).unwrap(),
             None => "nothing".to_owned(),
         };
         assert_eq!(look().await, "nothing");
-        let first = metrics_endpoints.open("a.b", show("first"));
-        let second = metrics_endpoints.open("a.b", show("second"));
+        let first = metrics_endpoints.open("a.b", handler("first"));
+        let second = metrics_endpoints.open("a.b", handler("second"));
         drop(first);
         assert_eq!(look().await, "second [\"1 &\", \"é\"] Some(9.5s)");
         drop(second);

@@ -56,49 +56,51 @@ pub fn text(text: &str) -> Cow<'_, str> {
 }
 
 fn without_passwords(text: &str) -> String {
-    let mut shown = String::new();
+    let mut redacted = String::new();
     let mut rest = text;
     while let Some(start) = rest.find("://").map(|colon| colon + 3) {
         let (before, address) = rest.split_at(start);
-        let end = address.find(|letter: char| "/?#\"'`<> \n".contains(letter));
+        let end = address.find(|character: char| "/?#\"'`<> \n".contains(character));
         let end = end.unwrap_or(address.len());
-        shown.push_str(before);
+
+        redacted.push_str(before);
         rest = address;
-        if let Some(at) = address[..end].rfind('@')
-            && let Some(colon) = address[..at].find(':')
+        if let Some(at_sign) = address[..end].rfind('@')
+            && let Some(colon) = address[..at_sign].find(':')
         {
-            shown.push_str(&address[..=colon]);
-            shown.push_str(HIDDEN);
-            rest = &address[at..];
+            redacted.push_str(&address[..=colon]);
+            redacted.push_str(HIDDEN);
+            rest = &address[at_sign..];
         }
     }
-    shown + rest
+    redacted + rest
 }
 
 fn without_parameters(text: &str) -> String {
-    let mut shown = String::new();
-    for word in text.split_inclusive(|letter: char| "\"'`<> \n".contains(letter)) {
+    let mut redacted = String::new();
+    for word in text.split_inclusive(|character: char| "\"'`<> \n".contains(character)) {
         let Some(query) = word
             .find("://")
             .and_then(|start| Some(start + word[start..].find('?')?))
         else {
-            shown.push_str(word);
+            redacted.push_str(word);
             continue;
         };
-        shown.push_str(&word[..query]);
+
+        redacted.push_str(&word[..query]);
         for parameter in word[query..].split_inclusive('&') {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let end = value
-                .trim_end_matches(|letter: char| "&\"'`<> \n".contains(letter))
+                .trim_end_matches(|character: char| "&\"'`<> \n".contains(character))
                 .len();
             if end > 0 && authenticates(name) {
-                shown.push_str(&format!("{name}={HIDDEN}{}", &value[end..]));
+                redacted.push_str(&format!("{name}={HIDDEN}{}", &value[end..]));
             } else {
-                shown.push_str(parameter);
+                redacted.push_str(parameter);
             }
         }
     }
-    shown
+    redacted
 }
 
 /// Hides credentials in configuration source, and the values of the arguments named in `secrets`.
@@ -107,37 +109,42 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
     let is_secret = |name: &str| authenticates(name) || secrets.contains(&name);
     let file = SourceFile::new("", text);
     let (lexed, _) = lex(&file);
+
     let mut hidden: Vec<(Range<usize>, String)> = Vec::new();
     for (token, is_hidden) in redact_strings(&file, &lexed.tokens, is_secret) {
-        let (span, written) = (range(token), file.slice(token));
+        let span = range(token);
+        let literal = file.slice(token);
         if is_hidden {
-            let lines = "\n".repeat(written.matches('\n').count());
+            let lines = "\n".repeat(literal.matches('\n').count());
             hidden.push((span, format!("\"{HIDDEN}\"{lines}")));
         } else {
             // The string may itself be a configuration document.
-            let inside = secret_ranges(written, false, authenticates).into_iter();
-            hidden.extend(inside.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
+            let inside = secret_ranges(literal, false, authenticates).into_iter();
+            hidden
+                .extend(inside.map(|secret| (shift_range(secret, span.start), HIDDEN.to_owned())));
         }
     }
+
     for comment in lexed.comments.iter().flat_map(|group| &group.comments) {
         let span = range(comment.span);
-        let found = secret_ranges(file.slice(comment.span), true, is_secret).into_iter();
-        hidden.extend(found.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
+        let ranges = secret_ranges(file.slice(comment.span), true, is_secret).into_iter();
+        hidden.extend(ranges.map(|secret| (shift_range(secret, span.start), HIDDEN.to_owned())));
     }
+
     hidden.sort_by_key(|(span, _)| span.start);
-    let mut shown = text.to_owned();
-    for (span, instead) in hidden.into_iter().rev() {
-        shown.replace_range(span, &instead);
+    let mut redacted = text.to_owned();
+    for (span, replacement) in hidden.into_iter().rev() {
+        redacted.replace_range(span, &replacement);
     }
-    self::text(&shown).into_owned()
+    self::text(&redacted).into_owned()
 }
 
 fn range(span: Span) -> Range<usize> {
     span.start as usize..span.end as usize
 }
 
-fn moved(range: Range<usize>, by: usize) -> Range<usize> {
-    range.start + by..range.end + by
+fn shift_range(range: Range<usize>, offset: usize) -> Range<usize> {
+    range.start + offset..range.end + offset
 }
 
 /// Returns the string literals in a configuration, and whether each is part of a secret's value.
@@ -147,23 +154,30 @@ fn redact_strings(
     tokens: &[Token],
     is_secret: impl Fn(&str) -> bool,
 ) -> Vec<(Span, bool)> {
-    let kind = |at: Option<usize>| at.and_then(|at| tokens.get(at)).map(|token| token.kind);
-    let (mut depth, mut within, mut found) = (0_u32, None, Vec::new());
+    let kind = |index: Option<usize>| {
+        index
+            .and_then(|index| tokens.get(index))
+            .map(|token| token.kind)
+    };
+    let mut depth = 0_u32;
+    let mut secret_depth = None;
+    let mut strings = Vec::new();
     // The depth inside the object literal of an attribute such as `headers`.
     let mut header_map = None;
-    for (at, token) in tokens.iter().enumerate() {
-        let before = at.checked_sub(1);
+
+    for (index, token) in tokens.iter().enumerate() {
+        let before = index.checked_sub(1);
         match token.kind {
-            TokenKind::Assign if within.is_none() => {
+            TokenKind::Assign if secret_depth.is_none() => {
                 let name = before.map(|before| file.slice(tokens[before].span));
                 let name = name.unwrap_or_default().trim_matches('"');
-                let value = kind(Some(at + 1));
+                let value = kind(Some(index + 1));
                 let is_hidden = is_secret(name)
                     || header_map == Some(depth) && !is_harmless_header(name)
                     // A function call or a reference can build the map from any string.
                     || holds_headers(name) && value == Some(TokenKind::Ident)
-                    || name == "value" && has_secret_key(file, tokens, at);
-                within = is_hidden.then_some(depth);
+                    || name == "value" && has_secret_key(file, tokens, index);
+                secret_depth = is_hidden.then_some(depth);
                 if holds_headers(name) && value == Some(TokenKind::LeftCurly) {
                     header_map = header_map.or(Some(depth + 1));
                 }
@@ -171,16 +185,16 @@ fn redact_strings(
             TokenKind::LeftCurly | TokenKind::LeftBracket | TokenKind::LeftParen => depth += 1,
             TokenKind::RightCurly | TokenKind::RightBracket | TokenKind::RightParen => {
                 depth = depth.saturating_sub(1);
-                within = within.filter(|begun| depth >= *begun);
+                secret_depth = secret_depth.filter(|start_depth| depth >= *start_depth);
                 header_map = header_map.filter(|inside| depth >= *inside);
             }
             TokenKind::Terminator | TokenKind::Comma => {
-                within = within.filter(|begun| depth > *begun);
+                secret_depth = secret_depth.filter(|start_depth| depth > *start_depth);
             }
             // An unterminated string is lexed as an illegal token.
             TokenKind::String | TokenKind::Illegal => {
-                let around = at.checked_sub(2);
-                let called = around.map(|at| file.slice(tokens[at].span));
+                let around = index.checked_sub(2);
+                let called = around.map(|index| file.slice(tokens[index].span));
                 let is_variable =
                     kind(before) == Some(TokenKind::LeftParen) && called == Some("env");
                 let is_member = kind(before) == Some(TokenKind::LeftBracket)
@@ -188,26 +202,30 @@ fn redact_strings(
                         kind(around),
                         Some(TokenKind::Ident | TokenKind::RightBracket | TokenKind::RightParen)
                     );
-                let is_name = kind(Some(at + 1)) == Some(TokenKind::Assign);
+                let is_name = kind(Some(index + 1)) == Some(TokenKind::Assign);
                 let is_value = !is_variable && !is_member && !is_name;
-                found.push((token.span, within.is_some() && is_value));
+                strings.push((token.span, secret_depth.is_some() && is_value));
             }
             _ => {}
         }
     }
-    found
+    strings
 }
 
 /// Whether the enclosing block has a `key` that makes its `value` a secret, as in a `header` block.
-fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
+fn has_secret_key(file: &SourceFile, tokens: &[Token], index: usize) -> bool {
     let is_border =
         |token: &Token| matches!(token.kind, TokenKind::LeftCurly | TokenKind::RightCurly);
-    let start = tokens[..at].iter().rposition(is_border).unwrap_or_default();
-    let length = tokens[at..]
+    let start = tokens[..index]
+        .iter()
+        .rposition(is_border)
+        .unwrap_or_default();
+    let length = tokens[index..]
         .iter()
         .position(is_border)
-        .unwrap_or(tokens.len() - at);
-    let mut statements = tokens[start..at + length].windows(3);
+        .unwrap_or(tokens.len() - index);
+
+    let mut statements = tokens[start..index + length].windows(3);
     let key = statements.find(|words| file.slice(words[0].span) == "key");
     let key = key.map_or("", |words| file.slice(words[2].span).trim_matches('"'));
     let block = start
@@ -236,39 +254,45 @@ fn secret_ranges(
     is_comment: bool,
     is_secret: impl Fn(&str) -> bool,
 ) -> Vec<Range<usize>> {
-    let (mut found, mut at) = (Vec::new(), 0);
-    while let Some(sign) = text[at..].find(['=', ':']).map(|sign| at + sign) {
-        at = sign + 1;
-        if !is_secret(last_name(&text[..sign])) {
+    let mut ranges = Vec::new();
+    let mut offset = 0;
+    while let Some(separator) = text[offset..]
+        .find(['=', ':'])
+        .map(|separator| offset + separator)
+    {
+        offset = separator + 1;
+        if !is_secret(last_name(&text[..separator])) {
             continue;
         }
-        let value = text[at..].trim_start_matches([' ', '\t']);
+
+        let value = text[offset..].trim_start_matches([' ', '\t']);
         let quotes = ["\\\"", "\"", "'", "`"].into_iter();
         let quote = quotes.clone().find(|quote| value.starts_with(quote));
         let (inside, length) = match quote {
             Some(quote) => {
                 let inside = &value[quote.len()..];
-                (inside, quoted(inside, quote))
+                (inside, quoted_length(inside, quote))
             }
-            None if is_comment || text[sign..].starts_with(':') => {
+            None if is_comment || text[separator..].starts_with(':') => {
                 let ends = [value.find(ENDS), value.find("\\n"), value.find("*/")];
                 let end = ends.into_iter().flatten().min();
                 (value, end.unwrap_or(value.len()))
             }
             None => continue,
         };
+
         let start = text.len() - inside.len();
         let length = inside[..length].trim_end().len();
         if length > 0 {
-            found.push(start..start + length);
+            ranges.push(start..start + length);
         }
-        at = start + length;
+        offset = start + length;
     }
-    found
+    ranges
 }
 
 /// Returns the length of a quoted string up to its closing quote.
-fn quoted(text: &str, quote: &str) -> usize {
+fn quoted_length(text: &str, quote: &str) -> usize {
     let ends = text.match_indices(quote).map(|(end, _)| end);
     let is_escaped = |end: &usize| {
         let before = &text[..*end];
@@ -282,26 +306,29 @@ fn quoted(text: &str, quote: &str) -> usize {
 /// Returns the name at the end of `text`, with or without quotes.
 fn last_name(text: &str) -> &str {
     let text = text.trim_end_matches([' ', '\t', '"', '\'', '\\']);
-    let is_part = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
+    let is_part = |character: char| character.is_alphanumeric() || "_-".contains(character);
     &text[text.trim_end_matches(is_part).len()..]
 }
 
 /// Hides credentials, recursively, in a value in the format of Alloy's web API.
 pub fn json(value: &mut Json) {
     match value {
-        Json::String(found) => {
+        Json::String(string) => {
             // Only documents are searched, because a message can mention a token without containing
             // one. Some documents are shown quoted.
-            let is_document = found.contains('\n')
-                || found.contains("\\n")
-                || found.trim_start_matches([' ', '"']).starts_with('{');
+            let is_document = string.contains('\n')
+                || string.contains("\\n")
+                || string.trim_start_matches([' ', '"']).starts_with('{');
             if is_document {
-                for note in secret_ranges(found, false, authenticates).into_iter().rev() {
-                    found.replace_range(note, HIDDEN);
+                for secret in secret_ranges(string, false, authenticates)
+                    .into_iter()
+                    .rev()
+                {
+                    string.replace_range(secret, HIDDEN);
                 }
             }
-            if let Cow::Owned(shown) = text(found) {
-                *found = shown;
+            if let Cow::Owned(redacted) = text(string) {
+                *string = redacted;
             }
         }
         Json::Array(items) => {
@@ -346,6 +373,7 @@ fn hide_headers(fields: &mut Map<String, Json>) {
             .filter_map(|entry| entry.get_mut("value"))
             .for_each(hide);
     }
+
     let has_harmless_key =
         |item: &Json| item["name"] == "key" && is_harmless(&item["value"]["value"]);
     if let Some(Json::Array(body)) = fields.get_mut("body")
@@ -371,20 +399,21 @@ fn hide(value: &mut Json) {
 /// argument names for a file.
 pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str>) -> String {
     let mut files: HashMap<&str, String> = HashMap::new();
-    let mut shown = Vec::new();
-    for one in all {
-        let (file, number) = (&one.file, one.file.line_of(one.span.start));
+    let mut redacted = Vec::new();
+    for diagnostic in all {
+        let file = &diagnostic.file;
+        let number = diagnostic.file.line_of(diagnostic.span.start);
         let hidden = files.entry(file.name());
         let hidden = hidden.or_insert_with(|| source(file.text(), &secrets(file.text())));
         let line = hidden.lines().nth(number as usize - 1).unwrap_or_default();
         let rendered = if line.trim_end() == file.line_text(number).trim_end() {
-            Diagnostics::from(one.clone()).render()
+            Diagnostics::from(diagnostic.clone()).render()
         } else {
-            one.render_with(line)
+            diagnostic.render_with(line)
         };
-        shown.push(text(&rendered).into_owned());
+        redacted.push(text(&rendered).into_owned());
     }
-    shown.join("\n")
+    redacted.join("\n")
 }
 
 /// Whether a name indicates a credential.
@@ -498,15 +527,15 @@ mod tests {
 
     #[test]
     fn header_block_values_are_hidden() {
-        for (key, shown) in [("Authorization", HIDDEN), ("Accept", "x")] {
+        for (key, redacted) in [("Authorization", HIDDEN), ("Accept", "x")] {
             let block = |value: &str| {
                 format!("header {{\nvalue = {value:?}\nkey = {key:?}\n}}\nb {{ value = \"y\" }}")
             };
-            assert_eq!(source(&block("x"), &[]), block(shown));
+            assert_eq!(source(&block("x"), &[]), block(redacted));
             let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
             let mut body = json!([attribute("key", key), attribute("value", "x")]);
             json(&mut body);
-            assert_eq!(body[1], attribute("value", shown));
+            assert_eq!(body[1], attribute("value", redacted));
         }
     }
 
@@ -516,10 +545,10 @@ mod tests {
         let found = [(14, "comma"), (21, "unknown")];
         let found =
             found.map(|(at, why)| syntax::Diagnostic::error(&file, Span::new(at, at + 1), why));
-        let shown = diagnostics(&found.into_iter().collect(), |_| vec!["dsn"]);
+        let redacted = diagnostics(&found.into_iter().collect(), |_| vec!["dsn"]);
         let expected = "error: comma\n --> f:2:11\n  |\n2 |     dsn = \"(secret)\",\n\n\
                         error: unknown\n --> f:3:6\n  |\n3 |     b = c\n  |         ^\n";
-        assert_eq!(shown, expected);
+        assert_eq!(redacted, expected);
     }
 
     #[test]
@@ -550,7 +579,7 @@ mod tests {
     #[test]
     fn unknown_headers_are_hidden_in_blocks() {
         let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
-        for (block, key, shown) in [
+        for (block, key, redacted) in [
             ("header", "vendor-id", HIDDEN),
             ("header", "X-Scope-OrgID", "x"),
             ("action", "vendor-id", "x"),
@@ -558,7 +587,7 @@ mod tests {
             let body = [attribute("key", key), attribute("value", "x")];
             let mut block = json!({ "name": block, "type": "block", "body": body });
             json(&mut block);
-            assert_eq!(block["body"][1], attribute("value", shown), "{key}");
+            assert_eq!(block["body"][1], attribute("value", redacted), "{key}");
         }
     }
 }

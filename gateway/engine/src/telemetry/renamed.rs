@@ -90,14 +90,16 @@ pub(super) fn with_old_names(page: &str) -> String {
             let family = rest.split(' ').nth(1).unwrap_or_default();
             renamed = OLD.get_key_value(family);
         }
-        let Some((name, before)) = renamed else {
+        let Some((name, old_name)) = renamed else {
             continue;
         };
-        let at = line.find(name).unwrap_or(line.len());
-        let (head, tail) = line.split_at(at);
+
+        let offset = line.find(name).unwrap_or(line.len());
+        let (head, tail) = line.split_at(offset);
         let tail = tail.strip_prefix(name).unwrap_or(tail);
-        old.extend([head, before, tail, "\n"]);
+        old.extend([head, old_name, tail, "\n"]);
     }
+
     let body = page.strip_suffix("# EOF\n").unwrap_or(page);
     [body, &old, "# EOF\n"].concat()
 }

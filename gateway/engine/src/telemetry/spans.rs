@@ -64,7 +64,7 @@ pub struct TracingHandle {
 struct TracingState {
     queue: ArcSwapOption<mpsc::Sender<SpanData>>,
     sampling: ArcSwapOption<Box<Sampling>>,
-    lost: AtomicU64,
+    dropped: AtomicU64,
     /// The number of the current subscription, so that a predecessor that ends later does not
     /// disable tracing.
     subscription: Mutex<u64>,
@@ -85,6 +85,7 @@ impl TracingHandle {
             .with_sampler(Sampler::ParentBased(Box::new(RootSampler(shared.clone()))))
             .with_span_processor(QueueProcessor(shared.clone()))
             .build();
+
         let (filter, handle) = reload::Layer::new(span_filter(LevelFilter::OFF));
         let layer = tracing_opentelemetry::layer()
             .with_tracer(provider.tracer(SERVICE_NAME))
@@ -94,6 +95,7 @@ impl TracingHandle {
             .with_tracked_inactivity(false)
             .with_context_activation(false)
             .with_filter(filter);
+
         let spans = Self {
             shared,
             filter: handle,
@@ -108,7 +110,7 @@ impl TracingHandle {
         *subscription += 1;
         self.shared.sampling.store(Some(Arc::new(sampling)));
         self.shared.queue.store(Some(Arc::new(sender)));
-        self.switch(LevelFilter::DEBUG);
+        self.set_level(LevelFilter::DEBUG);
         SpanSubscription {
             queue,
             spans: self.clone(),
@@ -118,7 +120,7 @@ impl TracingHandle {
 
     /// Counts spans that could not be exported.
     pub fn lose(&self, spans: u64) {
-        self.shared.lost.fetch_add(spans, Ordering::Relaxed);
+        self.shared.dropped.fetch_add(spans, Ordering::Relaxed);
     }
 
     /// The collector for the number of dropped spans.
@@ -126,7 +128,7 @@ impl TracingHandle {
         Box::new(DroppedCounter(self.shared.clone()))
     }
 
-    fn switch(&self, level: LevelFilter) {
+    fn set_level(&self, level: LevelFilter) {
         // This fails only if the subscriber is gone.
         let _ = self.filter.reload(span_filter(level));
     }
@@ -144,9 +146,9 @@ impl fmt::Debug for TracingHandle {
 }
 
 impl SpanSubscription {
-    /// Waits for spans and appends at most `most`. Never returns once the subscription is replaced.
-    pub async fn take(&mut self, spans: &mut Vec<SpanData>, most: usize) {
-        if self.queue.recv_many(spans, most).await == 0 {
+    /// Waits for spans and appends at most `limit`. Never returns once the subscription is replaced.
+    pub async fn take(&mut self, spans: &mut Vec<SpanData>, limit: usize) {
+        if self.queue.recv_many(spans, limit).await == 0 {
             std::future::pending::<()>().await;
         }
     }
@@ -155,7 +157,7 @@ impl SpanSubscription {
     pub fn end(&self) {
         let subscription = self.spans.subscription();
         if *subscription == self.number {
-            self.spans.switch(LevelFilter::OFF);
+            self.spans.set_level(LevelFilter::OFF);
             self.spans.shared.queue.store(None);
             self.spans.shared.sampling.store(None);
         }
@@ -241,9 +243,11 @@ impl ShouldSample for RootSampler {
         _: &[Link],
     ) -> SamplingResult {
         let sampling = self.0.sampling.load();
-        let is_kept = sampling.as_ref().is_some_and(|keeps| keeps(trace, name));
+        let is_selected = sampling
+            .as_ref()
+            .is_some_and(|sampler| sampler(trace, name));
         SamplingResult {
-            decision: if is_kept {
+            decision: if is_selected {
                 SamplingDecision::RecordAndSample
             } else {
                 SamplingDecision::Drop
@@ -271,7 +275,7 @@ impl SpanProcessor for QueueProcessor {
             && let Some(queue) = &*self.0.queue.load()
             && queue.try_send(span).is_err()
         {
-            self.0.lost.fetch_add(1, Ordering::Relaxed);
+            self.0.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -294,8 +298,8 @@ impl fmt::Debug for DroppedCounter {
 
 impl Collector for DroppedCounter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let lost = ConstCounter::new(self.0.lost.load(Ordering::Relaxed));
-        lost.encode(encoder.encode_descriptor(
+        let dropped = ConstCounter::new(self.0.dropped.load(Ordering::Relaxed));
+        dropped.encode(encoder.encode_descriptor(
             "corten_tracing_spans_dropped",
             "Number of Corten's own spans that were recorded but not exported",
             None,
@@ -311,7 +315,7 @@ mod tests {
     #[test]
     fn sampling_keeps_the_given_fraction() {
         let trace = |last: u64| TraceId::from(u128::from(last));
-        for (number, fraction, kept) in [
+        for (number, fraction, expected) in [
             (0, 0.0, false),
             (0, -1.0, false),
             (u64::MAX, 1.0, true),
@@ -323,7 +327,7 @@ mod tests {
         ] {
             assert_eq!(
                 is_sampled(trace(number), fraction),
-                kept,
+                expected,
                 "{number} {fraction}"
             );
         }

@@ -38,9 +38,11 @@ struct Deflater {
 pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes {
     match codec {
         Codec::Identity => Bytes::copy_from_slice(plain),
-        Codec::Gzip | Codec::Deflate => deflate(codec, plain, level.unwrap_or(DEFLATE_LEVEL)),
-        Codec::Zstd => zstd(plain, level.unwrap_or(ZSTD_LEVEL)),
-        Codec::Snappy => snappy(plain),
+        Codec::Gzip | Codec::Deflate => {
+            compress_deflate(codec, plain, level.unwrap_or(DEFLATE_LEVEL))
+        }
+        Codec::Zstd => compress_zstd(plain, level.unwrap_or(ZSTD_LEVEL)),
+        Codec::Snappy => compress_snappy(plain),
         Codec::SnappyFramed => {
             let mut encoder = snap::write::FrameEncoder::new(Vec::with_capacity(plain.len() / 2));
             encoder
@@ -71,38 +73,42 @@ pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes 
     }
 }
 
-fn snappy(plain: &[u8]) -> Bytes {
+fn compress_snappy(plain: &[u8]) -> Bytes {
     SNAPPY.with_borrow_mut(|(encoder, scratch)| {
         let bound = snap::raw::max_compress_len(plain.len());
         if scratch.len() < bound {
             scratch.resize(bound, 0);
         }
+
         let length = encoder.compress(plain, scratch);
         let length = length.expect("the length of a body fits into 32 bits");
-        let packed = Bytes::copy_from_slice(&scratch[..length]);
+        let compressed = Bytes::copy_from_slice(&scratch[..length]);
         if scratch.len() > SCRATCH_BYTES_MAX {
             *scratch = Vec::new();
         }
-        packed
+        compressed
     })
 }
 
 /// A Snappy block is its uncompressed length followed by elements that only refer back within the
 /// block. The elements of several blocks can therefore be concatenated under one length.
 pub(super) fn join_snappy<'b>(blocks: impl Iterator<Item = &'b Bytes> + Clone) -> Option<Bytes> {
-    let (mut plain, mut length) = (0, 0);
+    let mut plain_length = 0;
+    let mut compressed_length = 0;
     for block in blocks.clone() {
-        plain += snap::raw::decompress_len(block).ok()? as u64;
-        length += block.len();
+        plain_length += snap::raw::decompress_len(block).ok()? as u64;
+        compressed_length += block.len();
     }
     // Decoders do not accept more.
-    u32::try_from(plain).ok()?;
-    let mut joined = Vec::with_capacity(length + size_of::<u64>());
-    while plain >= 0x80 {
-        joined.push(plain as u8 | 0x80);
-        plain >>= 7;
+    u32::try_from(plain_length).ok()?;
+
+    let mut joined = Vec::with_capacity(compressed_length + size_of::<u64>());
+    while plain_length >= 0x80 {
+        joined.push(plain_length as u8 | 0x80);
+        plain_length >>= 7;
     }
-    joined.push(plain as u8);
+    joined.push(plain_length as u8);
+
     for block in blocks {
         let header = block.iter().take_while(|byte| **byte & 0x80 != 0).count();
         joined.extend_from_slice(&block[header + 1..]);
@@ -110,7 +116,7 @@ pub(super) fn join_snappy<'b>(blocks: impl Iterator<Item = &'b Bytes> + Clone) -
     Some(joined.into())
 }
 
-fn deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
+fn compress_deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
     let level = level.clamp(0, 9);
     DEFLATE.with_borrow_mut(|slot| {
         slot.take_if(|deflater| deflater.level != level);
@@ -118,6 +124,7 @@ fn deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
             level,
             context: Compressor::new(CompressionLvl::new(level).unwrap_or_default()),
         });
+
         // Telemetry almost always fits in half of the worst-case size.
         let bound = context.gzip_compress_bound(plain.len());
         let mut attempt = |capacity: usize| {
@@ -130,22 +137,23 @@ fn deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
             compressed.shrink_to_fit();
             Some(Bytes::from(compressed))
         };
+
         attempt(bound.min(bound / 2 + DEFLATE_SPARE_BYTES))
             .or_else(|| attempt(bound))
             .expect("the buffer has libdeflate's worst-case size")
     })
 }
 
-fn zstd(plain: &[u8], level: i32) -> Bytes {
+fn compress_zstd(plain: &[u8], level: i32) -> Bytes {
     // zstd also has negative levels, but no exporter needs them.
     let level = level.clamp(1, zstd_safe::max_c_level());
     ZSTD.with_borrow_mut(|context| {
-        let mut packed = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
+        let mut compressed = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
         context
             .set_parameter(CParameter::CompressionLevel(level))
-            .and_then(|_| context.compress2(&mut packed, plain))
+            .and_then(|_| context.compress2(&mut compressed, plain))
             .expect("the level is valid and the buffer has zstd's worst-case size");
-        packed.shrink_to_fit();
-        packed.into()
+        compressed.shrink_to_fit();
+        compressed.into()
     })
 }

@@ -65,31 +65,33 @@ pub(super) fn inflate(
             Err(CodecError::TooLarge { limit })
         };
     }
+
     let mut output = OutputBuffer::new(codec, body.len() as u64, limit, admit);
     let has_header = codec != Codec::Deflate || has_zlib_header(body);
     let members = match codec {
-        Codec::Gzip => GZIP.with_borrow_mut(|context| gzip(context, body, &mut output)),
+        Codec::Gzip => GZIP.with_borrow_mut(|context| inflate_gzip(context, body, &mut output)),
         Codec::Deflate => {
-            ZLIB.with_borrow_mut(|context| deflate(context, has_header, body, &mut output))
+            ZLIB.with_borrow_mut(|context| inflate_deflate(context, has_header, body, &mut output))
         }
         Codec::Zstd => ZSTD.with_borrow_mut(|context| {
             if zstd_window(body) > ZSTD_WINDOW_KEPT {
                 // The decoder keeps its own copy of the output as its window.
                 output.copies = 2;
             }
-            let members = zstd(context, body, &mut output);
+            let members = inflate_zstd(context, body, &mut output);
             if context.sizeof() as u64 > ZSTD_WINDOW_KEPT + ZSTD_CONTEXT_BYTES {
                 *context = zstd_context();
             }
             members
         }),
-        Codec::Snappy => snappy(body, &mut output),
+        Codec::Snappy => inflate_snappy(body, &mut output),
         Codec::SnappyFramed => output
             .read_all(snap::read::FrameDecoder::new(&body[..]))
             .map(|()| 1),
-        Codec::Lz4 => lz4(body, &mut output),
+        Codec::Lz4 => inflate_lz4(body, &mut output),
         Codec::Identity => Ok(1),
     }?;
+
     Ok(DecompressedBody {
         bytes: output.bytes.into(),
         is_usual: has_header && members == 1,
@@ -104,23 +106,23 @@ struct OutputBuffer<'a> {
     guess: u64,
     /// The upper limit for `guess`.
     guess_max: u64,
-    cap: u64,
+    limit: u64,
     /// The number of copies of each output byte in memory.
     copies: u64,
     admit: Admit<'a>,
 }
 
 impl<'a> OutputBuffer<'a> {
-    fn new(codec: Codec, packed: u64, limit: u64, admit: Admit<'a>) -> Self {
-        let guess = packed.saturating_mul(RATIO_GUESS);
+    fn new(codec: Codec, compressed_bytes: u64, limit: u64, admit: Admit<'a>) -> Self {
+        let guess = compressed_bytes.saturating_mul(RATIO_GUESS);
         Self {
             codec,
             bytes: Vec::new(),
             guess,
-            guess_max: packed
+            guess_max: compressed_bytes
                 .saturating_mul(TRUSTED_RATIO_MAX)
                 .max(UNTRUSTED_BUFFER_MAX),
-            cap: limit,
+            limit,
             copies: 1,
             admit,
         }
@@ -129,7 +131,7 @@ impl<'a> OutputBuffer<'a> {
     /// Records the declared uncompressed length, and fails if it exceeds the limit.
     fn expect(&mut self, length: u64) -> Result<(), CodecError> {
         self.guess = length;
-        if length > self.cap {
+        if length > self.limit {
             Err(self.too_large())
         } else {
             Ok(())
@@ -137,22 +139,24 @@ impl<'a> OutputBuffer<'a> {
     }
 
     /// Ensures that at least one more byte can be written.
-    fn make_room(&mut self) -> Result<(), CodecError> {
-        if self.bytes.len() as u64 > self.cap {
+    fn ensure_capacity(&mut self) -> Result<(), CodecError> {
+        if self.bytes.len() as u64 > self.limit {
             return Err(self.too_large());
         }
         let capacity = self.bytes.capacity() as u64;
         if (self.bytes.len() as u64) < capacity {
             return Ok(());
         }
-        let wanted = if capacity == 0 {
+
+        let new_capacity = if capacity == 0 {
             self.guess.clamp(BUFFER_MIN, self.guess_max)
         } else {
             capacity * 2
         };
-        let wanted = wanted.min(self.cap) + 1;
-        (self.admit)((wanted - capacity) * self.copies)?;
-        let additional = usize::try_from(wanted).map_err(|_| self.too_large())? - self.bytes.len();
+        let new_capacity = new_capacity.min(self.limit) + 1;
+        (self.admit)((new_capacity - capacity) * self.copies)?;
+        let additional =
+            usize::try_from(new_capacity).map_err(|_| self.too_large())? - self.bytes.len();
         self.bytes.reserve_exact(additional);
         Ok(())
     }
@@ -164,7 +168,7 @@ impl<'a> OutputBuffer<'a> {
         let mut filled = 0;
         loop {
             if filled == self.bytes.len() {
-                self.make_room()?;
+                self.ensure_capacity()?;
                 self.bytes.resize(self.bytes.capacity(), 0);
             }
             match reader.read(&mut self.bytes[filled..]) {
@@ -172,10 +176,11 @@ impl<'a> OutputBuffer<'a> {
                 Ok(read) => filled += read,
                 Err(_) => return Err(self.corrupt("the compressed data is truncated or corrupt")),
             }
-            if filled as u64 > self.cap {
+            if filled as u64 > self.limit {
                 return Err(self.too_large());
             }
         }
+
         self.bytes.truncate(filled);
         Ok(())
     }
@@ -188,11 +193,11 @@ impl<'a> OutputBuffer<'a> {
     }
 
     fn too_large(&self) -> CodecError {
-        CodecError::TooLarge { limit: self.cap }
+        CodecError::TooLarge { limit: self.limit }
     }
 }
 
-fn gzip(
+fn inflate_gzip(
     context: &mut Decompress,
     body: &[u8],
     out: &mut OutputBuffer<'_>,
@@ -201,7 +206,9 @@ fn gzip(
     if let Some(length) = body.last_chunk().map(|bytes| u32::from_le_bytes(*bytes)) {
         out.guess = u64::from(length).max(BUFFER_MIN);
     }
-    let (mut rest, mut members) = (body, 0);
+
+    let mut rest = body;
+    let mut members = 0;
     loop {
         rest = deflate_member(context, true, rest, out)?;
         members += 1;
@@ -221,7 +228,7 @@ fn has_zlib_header(body: &[u8]) -> bool {
     first.is_none_or(|first| first >> 8 & 0x0f == 8 && first.is_multiple_of(31))
 }
 
-fn deflate(
+fn inflate_deflate(
     context: &mut Decompress,
     has_header: bool,
     body: &[u8],
@@ -244,15 +251,17 @@ fn deflate_member<'a>(
 ) -> Result<&'a [u8], CodecError> {
     context.reset(has_header);
     loop {
-        out.make_room()?;
-        let (read, written) = (context.total_in(), out.bytes.len());
+        out.ensure_capacity()?;
+        let read = context.total_in();
+        let written = out.bytes.len();
         let rest = remaining(body, read);
         let status = context
             .decompress_vec(rest, &mut out.bytes, FlushDecompress::None)
             .map_err(|_| out.corrupt("the compressed data is corrupt"))?;
-        if out.bytes.len() as u64 > out.cap {
+        if out.bytes.len() as u64 > out.limit {
             return Err(out.too_large());
         }
+
         match status {
             Status::StreamEnd => return Ok(remaining(body, context.total_in())),
             Status::Ok | Status::BufError => {
@@ -288,33 +297,36 @@ fn zstd_window(body: &[u8]) -> u64 {
     base + base / 8 * u64::from(window & 7)
 }
 
-fn zstd(
+fn inflate_zstd(
     context: &mut DCtx<'_>,
     body: &[u8],
     out: &mut OutputBuffer<'_>,
 ) -> Result<u32, CodecError> {
-    let failed = |out: &OutputBuffer<'_>| {
+    let corrupt_error = |out: &OutputBuffer<'_>| {
         out.corrupt("the compressed data is corrupt or its window is too large")
     };
     context
         .reset(ResetDirective::SessionOnly)
-        .map_err(|_| failed(out))?;
+        .map_err(|_| corrupt_error(out))?;
     match zstd_safe::get_frame_content_size(body) {
         Ok(Some(length)) => out.expect(length)?,
         Ok(None) => {}
         Err(_) => return Err(out.corrupt("the data has no zstd header")),
     }
+
     let mut input = InBuffer::around(body);
     let mut members = 0;
     loop {
-        out.make_room()?;
-        let (read, written) = (input.pos(), out.bytes.len());
+        out.ensure_capacity()?;
+        let read = input.pos();
+        let written = out.bytes.len();
         let mut buffer = OutBuffer::around_pos(&mut out.bytes, written);
         let hint = context.decompress_stream(&mut buffer, &mut input);
-        let hint = hint.map_err(|_| failed(out))?;
-        if out.bytes.len() as u64 > out.cap {
+        let hint = hint.map_err(|_| corrupt_error(out))?;
+        if out.bytes.len() as u64 > out.limit {
             return Err(out.too_large());
         }
+
         if hint == 0 {
             members += 1;
             if input.pos() == body.len() {
@@ -326,13 +338,14 @@ fn zstd(
     }
 }
 
-fn snappy(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
+fn inflate_snappy(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
     let length = snap::raw::decompress_len(body)
         .map_err(|_| out.corrupt("the data has no length prefix"))?;
     out.expect(length as u64)?;
     if length as u64 > (body.len() as u64).saturating_mul(SNAPPY_RATIO_MAX) {
         return Err(out.corrupt("the compressed data is truncated or corrupt"));
     }
+
     (out.admit)(length as u64)?;
     out.bytes = vec![0; length];
     match snap::raw::Decoder::new().decompress(body, &mut out.bytes) {
@@ -341,20 +354,22 @@ fn snappy(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
     }
 }
 
-fn lz4(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
+fn inflate_lz4(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
     // The decoder treats the end of input as the end of a frame, so truncation has to be detected
     // first.
-    let (mut rest, mut members) = (body, 0);
+    let mut rest = body;
+    let mut members = 0;
     loop {
-        rest = lz4_frame(rest).map_err(|reason| out.corrupt(reason))?;
+        rest = skip_lz4_frame(rest).map_err(|reason| out.corrupt(reason))?;
         members += 1;
         if rest.is_empty() {
             break;
         }
     }
+
     let mut frames = Lz4Frames {
         decoder: lz4_flex::frame::FrameDecoder::new(body),
-        left: members,
+        remaining_frames: members,
     };
     out.read_all(&mut frames)?;
     Ok(members)
@@ -363,42 +378,43 @@ fn lz4(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<u32, CodecError> {
 /// Reads concatenated frames. The decoder returns 0 at the end of each.
 struct Lz4Frames<'a> {
     decoder: lz4_flex::frame::FrameDecoder<&'a [u8]>,
-    left: u32,
+    remaining_frames: u32,
 }
 
 impl Read for Lz4Frames<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        while self.left > 0 {
+        while self.remaining_frames > 0 {
             let read = self.decoder.read(buffer)?;
             if read > 0 {
                 return Ok(read);
             }
-            self.left -= 1;
+            self.remaining_frames -= 1;
         }
         Ok(0)
     }
 }
 
 /// Skips one LZ4 frame and returns the bytes after it.
-fn lz4_frame(body: &[u8]) -> Result<&[u8], &'static str> {
+fn skip_lz4_frame(body: &[u8]) -> Result<&[u8], &'static str> {
     const MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
     const TRUNCATED: &str = "the compressed data is truncated";
     let descriptor = body
         .strip_prefix(MAGIC)
         .ok_or("the data has no lz4 frame header")?;
     let flags = *descriptor.first().ok_or(TRUNCATED)?;
-    let has = |bit: u8| usize::from(flags >> bit & 1);
+    let flag_bit = |bit: u8| usize::from(flags >> bit & 1);
     // Flags, block size, content size, dictionary id, header checksum.
-    let header = 2 + 8 * has(3) + 4 * has(0) + 1;
+    let header = 2 + 8 * flag_bit(3) + 4 * flag_bit(0) + 1;
     let mut rest = descriptor.get(header..).ok_or(TRUNCATED)?;
+
     loop {
         let (size, blocks) = rest.split_first_chunk().ok_or(TRUNCATED)?;
         // The top bit marks an uncompressed block.
         let size = u32::from_le_bytes(*size) & (u32::MAX >> 1);
         if size == 0 {
-            return blocks.get(4 * has(2)..).ok_or(TRUNCATED);
+            return blocks.get(4 * flag_bit(2)..).ok_or(TRUNCATED);
         }
         let size = usize::try_from(size).map_err(|_| TRUNCATED)?;
-        rest = blocks.get(size + 4 * has(4)..).ok_or(TRUNCATED)?;
+        rest = blocks.get(size + 4 * flag_bit(4)..).ok_or(TRUNCATED)?;
     }
 }

@@ -37,14 +37,17 @@ pub fn restore(
     admit: &mut dyn FnMut(u64) -> Result<(), BudgetExhausted>,
 ) -> Result<Vec<u8>, CodecError> {
     let mut input = body.strip_prefix(&[MARKER]).ok_or(CORRUPT)?;
-    let mut number = || read_varint(&mut input).ok_or(CORRUPT);
-    let (length, checksum, count) = (number()?, number()?, number()?);
+    let mut next_varint = || read_varint(&mut input).ok_or(CORRUPT);
+    let length = next_varint()?;
+    let checksum = next_varint()?;
+    let count = next_varint()?;
     if length > limit {
         return Err(CodecError::TooLarge { limit });
     }
     if count > COLUMNS_MAX as u64 {
         return Err(CORRUPT);
     }
+
     let mut shape = read_prefixed(&mut input).ok_or(CORRUPT)?;
     admit(length.saturating_add(count * size_of::<ColumnReader<'_>>() as u64))?;
     let mut columns = Vec::with_capacity(count as usize);
@@ -55,6 +58,7 @@ pub fn restore(
         column.dictionary.reserve_exact(entries);
         columns.push(column);
     }
+
     let mut out = BoundedOutput(Vec::with_capacity(length as usize));
     write_message(&mut shape, &mut columns, &mut out, 0).ok_or(CORRUPT)?;
     if out.0.len() as u64 != length || xxh3_64(&out.0) != checksum {
@@ -152,6 +156,7 @@ impl<'a> ColumnReader<'a> {
             1000
         };
         let difference = u64::from_le_bytes(bytes).checked_mul(unit)?;
+
         let base = in_message.unwrap_or(self.last_time);
         self.last_time = if code & TIME_NEGATIVE == 0 {
             base.checked_add(difference)?

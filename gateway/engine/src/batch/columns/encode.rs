@@ -45,6 +45,7 @@ struct ColumnEncoder<'a> {
 pub fn compress(message: &[u8], level: i32) -> Option<Bytes> {
     let mut encoder = ColumnEncoder::default();
     encoder.add_message(message, usize::MAX, 0)?;
+
     let mut header = vec![MARKER];
     for number in [
         message.len() as u64,
@@ -53,16 +54,18 @@ pub fn compress(message: &[u8], level: i32) -> Option<Bytes> {
     ] {
         encode_varint(number, &mut header);
     }
-    let mut parts = vec![prefixed(header, &encoder.shape)];
+
+    let mut parts = vec![append_prefixed(header, &encoder.shape)];
     for column in encoder.columns {
         let mut header = Vec::new();
         encode_varint(column.tag, &mut header);
         header.push(column.kind);
         parts.extend([
-            prefixed(header, &column.codes),
-            prefixed(Vec::new(), &column.data),
+            append_prefixed(header, &column.codes),
+            append_prefixed(Vec::new(), &column.data),
         ]);
     }
+
     let length: usize = parts.iter().map(Vec::len).sum();
     let mut frame = zstd::stream::write::Encoder::new(Vec::new(), level).ok()?;
     frame.set_pledged_src_size(Some(length as u64)).ok()?;
@@ -75,7 +78,7 @@ pub fn compress(message: &[u8], level: i32) -> Option<Bytes> {
     frame.finish().ok().map(Bytes::from)
 }
 
-fn prefixed(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
+fn append_prefixed(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
     encode_varint(bytes.len() as u64, &mut out);
     out.extend_from_slice(bytes);
     out
@@ -97,14 +100,17 @@ fn is_message(mut bytes: &[u8]) -> bool {
 
 impl<'a> ColumnEncoder<'a> {
     fn add_message(&mut self, mut rest: &'a [u8], parent: usize, depth: usize) -> Option<()> {
-        let (mut key, mut last_time) = (None, None);
+        let mut key = None;
+        let mut last_time = None;
         while !rest.is_empty() {
             let (tag, value) = read_field(&mut rest)?;
             let is_attribute = tag == VALUE_TAG && rest.is_empty();
             let label: &[u8] = key.filter(|_| is_attribute).unwrap_or_default();
-            let known = self.paths.entry((parent, label, tag)).or_default();
+            let columns_by_kind = self.paths.entry((parent, label, tag)).or_default();
+
             // Some random IDs parse as messages, so a field that was a string once stays one.
-            let may_nest = depth < DEPTH_MAX && known[ColumnKind::String as usize].is_none();
+            let may_nest =
+                depth < DEPTH_MAX && columns_by_kind[ColumnKind::String as usize].is_none();
             let fixed = <[u8; 8]>::try_from(value).map_or(0, u64::from_le_bytes);
             // Unix nanoseconds from 2006 to 2079.
             let is_time = matches!(fixed >> 60, 1 | 2);
@@ -115,7 +121,8 @@ impl<'a> ColumnEncoder<'a> {
                 1 if is_time => ColumnKind::LaterTime,
                 _ => ColumnKind::Number,
             };
-            let index = *known[kind as usize].get_or_insert(self.columns.len());
+
+            let index = *columns_by_kind[kind as usize].get_or_insert(self.columns.len());
             if index == COLUMNS_MAX {
                 return None;
             }
@@ -126,6 +133,7 @@ impl<'a> ColumnEncoder<'a> {
                     ..ColumnWriter::default()
                 });
             }
+
             encode_varint(index as u64 + 1, &mut self.shape);
             let column = &mut self.columns[index];
             match kind {
@@ -138,6 +146,7 @@ impl<'a> ColumnEncoder<'a> {
             }
             key = (tag == KEY_TAG && kind == ColumnKind::String).then_some(value);
         }
+
         self.shape.push(0);
         Some(())
     }
@@ -168,6 +177,7 @@ impl<'a> ColumnWriter<'a> {
             difference /= 1000;
             flags |= TIME_MICROSECONDS;
         }
+
         let length = 8 - difference.leading_zeros() as usize / 8;
         self.codes.push(flags | length as u8);
         self.data

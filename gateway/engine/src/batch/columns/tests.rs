@@ -18,7 +18,8 @@ fn field(number: u64, value: &[u8]) -> Vec<u8> {
 fn random_message(rng: &mut StdRng, depth: u64) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..rng.random_range(0..10) {
-        let (number, value) = (rng.random_range(1..3_u64), rng.random::<u64>());
+        let number = rng.random_range(1..3_u64);
+        let value = rng.random::<u64>();
         let time: u64 = (3 << 59) + value % 50 * 500;
         match rng.random_range(0..8) {
             0 | 1 if depth < 4 => {

@@ -32,18 +32,19 @@ pub(super) struct ExportBlock {
 
 impl GraphBuilder<'_> {
     /// Binds an argument to the value from the instance, or to its default.
-    pub(super) fn argument(&mut self, node: PlannedNode, space: &ModuleScope<'_>) {
+    pub(super) fn argument(&mut self, node: PlannedNode, module_scope: &ModuleScope<'_>) {
         let scope = self.scope(&node);
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let argument = decode::<ArgumentBlock>(&node, &scope, library, &mut self.diagnostics);
-        let value = match (&space.values, argument) {
+
+        let value = match (&module_scope.values, argument) {
             (Some(values), argument) => match (values.get(node.label()), argument) {
                 (Some(value), _) => value.clone(),
                 (None, Some(argument)) => {
                     if !argument.optional
-                        && let Some(given) = &space.given
+                        && let Some(instance) = &module_scope.given
                     {
-                        self.missing(&node, given, &argument.comment);
+                        self.report_missing(&node, instance, &argument.comment);
                     }
                     argument.default.unwrap_or_default()
                 }
@@ -51,27 +52,30 @@ impl GraphBuilder<'_> {
             },
             (None, _) => Value::Unknown,
         };
-        self.offer(node, Value::object([("value", value)]));
+        self.add_value_node(node, Value::object([("value", value)]));
     }
 
     /// Evaluates an export.
     pub(super) fn export(&mut self, node: PlannedNode) {
         let scope = self.scope(&node);
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let value = node.exported(&scope, library, &mut self.diagnostics);
-        self.offer(node, value.unwrap_or(Value::Unknown));
+        self.add_value_node(node, value.unwrap_or(Value::Unknown));
     }
 
-    fn missing(&mut self, node: &PlannedNode, given: &InstanceArguments, comment: &str) {
-        let (name, block) = (node.label(), &given.at.block);
+    fn report_missing(&mut self, node: &PlannedNode, instance: &InstanceArguments, comment: &str) {
+        let name = node.label();
+        let block = &instance.at.block;
         let line = node.source.line_of(node.block.span.start);
-        let (of, file) = (block.name.dotted(), node.source.name());
-        let message = format!("missing required attribute {name:?} in block {of:?}");
+        let block_name = block.name.dotted();
+        let file = node.source.name();
+        let message = format!("missing required attribute {name:?} in block {block_name:?}");
         let mut note = format!("note: the argument is declared at {file}:{line}");
         if !comment.is_empty() {
             note = format!("{note}: {comment}");
         }
-        let error = syntax::Diagnostic::error(&given.at.source, block.header(), message);
+
+        let error = syntax::Diagnostic::error(&instance.at.source, block.header(), message);
         self.diagnostics.push(error.with_note(note));
     }
 }
@@ -96,11 +100,11 @@ impl PlannedNode {
         library: &Library,
         diagnostics: &mut Diagnostics,
     ) -> Option<Value> {
-        if let BlockKind::Argument(Some(given)) = &self.kind {
-            let mut attributes = given.at.block.body.attributes();
-            let given_here = attributes.find(|attribute| attribute.name.text == self.label());
-            if let Some(attribute) = given_here {
-                let evaluator = Evaluator::new(&given.at.source, outside, library);
+        if let BlockKind::Argument(Some(instance)) = &self.kind {
+            let mut attributes = instance.at.block.body.attributes();
+            let assignment = attributes.find(|attribute| attribute.name.text == self.label());
+            if let Some(attribute) = assignment {
+                let evaluator = Evaluator::new(&instance.at.source, outside, library);
                 return match evaluator.evaluate(&attribute.value) {
                     Ok(value) => Some(value),
                     Err(diagnostic) => {
@@ -110,6 +114,7 @@ impl PlannedNode {
                 };
             }
         }
+
         let argument = decode::<ArgumentBlock>(self, inside, library, diagnostics)?;
         Some(argument.default.unwrap_or_default())
     }

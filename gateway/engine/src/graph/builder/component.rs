@@ -15,34 +15,38 @@ impl GraphBuilder<'_> {
     /// otherwise builds a new one.
     pub(super) fn component(&mut self, node: PlannedNode, definition: &'static Definition) {
         let scope = self.scope(&node);
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let EvaluatedBlock { arguments, files } =
             node.evaluate(definition, &scope, library, &mut self.diagnostics);
         if let Some(arguments) = &arguments {
             self.tenant_roles
                 .insert(node.id.clone(), arguments.tenant_role());
         }
-        let Some(live) = self.live else {
+
+        let Some(environment) = self.live else {
             return self.validate_component(node, definition, arguments.as_deref(), &files);
         };
         let Some(arguments) = arguments else {
-            return self.substitute(live, node, definition);
+            return self.substitute(environment, node, definition);
         };
-        let present = live.running.get(&node.id);
-        if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
-            let exports = present.exports.clone();
+
+        let existing = environment.running.get(&node.id);
+        if let Some(existing) = existing.filter(|existing| existing.would_be(&node, &*arguments)) {
+            let exports = existing.exports.clone();
             self.exports.insert(node.id.clone(), exports);
             return self.prepared.push(PreparedNode::Kept(node, None));
         }
-        if !live.may_fetch(definition.name) && definition.open.is_some() {
-            return self.given(live, node);
+
+        if !environment.may_fetch(definition.name) && definition.open.is_some() {
+            return self.use_test_exports(environment, node);
         }
         if let Some(open) = definition.open {
             let id = node.id.clone();
-            let exports = self.fetched(live, node, open, arguments);
+            let exports = self.fetch_component(environment, node, open, arguments);
             self.exports.extend(exports.map(|exports| (id, exports)));
             return;
         }
+
         if let Some(mut ready) = self.ready.remove(&node.id)
             && ready.would_be(&node, &*arguments)
         {
@@ -50,36 +54,39 @@ impl GraphBuilder<'_> {
             ready.planned = node;
             return self.prepared.push(PreparedNode::New(ready));
         }
-        let place = present.and_then(|present| ComponentSlot::of(present, &node));
-        let place = place.unwrap_or_else(|| ComponentSlot::new(&node, live.services));
-        let RuntimeEnvironment { publisher, .. } = live;
-        let ctx = place.ctx(&node, live.services, publisher);
-        let number = ctx.publisher.instance();
+
+        let slot = existing.and_then(|existing| ComponentSlot::of(existing, &node));
+        let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
+        let RuntimeEnvironment { publisher, .. } = environment;
+        let ctx = slot.ctx(&node, environment.services, publisher);
+        let instance_id = ctx.publisher.instance();
         // Never replace a working instance with a placeholder.
-        let may_wait = definition.is_patient && present.is_none_or(GraphNode::is_late);
+        let may_wait = definition.is_patient && existing.is_none_or(GraphNode::is_late);
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
-            Err(_) if live.may_lack(definition.name, &node, &files) => {
-                return self.substitute(live, node, definition);
+            Err(_) if environment.may_lack(definition.name, &node, &files) => {
+                return self.substitute(environment, node, definition);
             }
             Err(_) if may_wait && node.lacks_files(&files, &mut Diagnostics::default()) => {
                 arguments.late(ctx)
             }
             Err(diagnostic) => return self.diagnostics.push(diagnostic),
         };
+
         let mut exports: Value = instance.exports();
-        if let Some(test_mode) = live.test_mode {
+        if let Some(test_mode) = environment.test_mode {
             exports = test_mode.exports(&node.id, exports);
         }
         self.exports.insert(node.id.clone(), exports.clone());
-        let work = NodeRuntime {
+
+        let runtime = NodeRuntime {
             arguments,
             instance,
-            number,
-            port: place.port,
+            number: instance_id,
+            port: slot.port,
             task: None,
         };
-        let node = GraphNode::working(node, work, exports, place.health);
+        let node = GraphNode::working(node, runtime, exports, slot.health);
         self.prepared.push(PreparedNode::New(Box::new(node)));
     }
 
@@ -94,11 +101,12 @@ impl GraphBuilder<'_> {
     ) {
         let lacks_files = node.lacks_files(files, &mut self.diagnostics);
         let mut exports = definition.unknown_exports();
+
         if let (Some(arguments), Some(validation)) =
             (arguments.filter(|_| !lacks_files), &self.validation)
         {
-            let place = ComponentSlot::new(&node, &validation.services);
-            let ctx = place.ctx(&node, &validation.services, &validation.publisher);
+            let slot = ComponentSlot::new(&node, &validation.services);
+            let ctx = slot.ctx(&node, &validation.services, &validation.publisher);
             match node.build(arguments, ctx) {
                 // Fetched exports are unknown during validation.
                 Ok(_) if definition.open.is_some() => {}
@@ -106,6 +114,6 @@ impl GraphBuilder<'_> {
                 Err(diagnostic) => self.diagnostics.push(diagnostic),
             }
         }
-        self.offer(node, exports);
+        self.add_value_node(node, exports);
     }
 }

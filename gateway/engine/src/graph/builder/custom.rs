@@ -21,71 +21,80 @@ impl GraphBuilder<'_> {
     pub(super) fn instance(
         &mut self,
         mut node: PlannedNode,
-        space: &ModuleScope<'_>,
+        module_scope: &ModuleScope<'_>,
         catalogue: &CustomComponentCatalogue<'_>,
     ) {
         let scope = self.scope(&node);
-        let (body, library) = (&node.block.body, &self.rules.library);
+        let body = &node.block.body;
+        let library = &self.settings.library;
         let values = node.attributes(body, &scope, library, &mut self.diagnostics);
-        let at = LocatedBlock {
+        let located = LocatedBlock {
             source: node.source.clone(),
             block: node.block.clone(),
         };
+
         let (declare, home) = match catalogue.find(&node.block.name) {
             CatalogueLookup::Declare(declare, home) => (declare, home),
             CatalogueLookup::Unread => return,
-            CatalogueLookup::Missing(known) => {
-                return self.diagnostics.push(undefined(&at, &known));
+            CatalogueLookup::Missing(declared_names) => {
+                return self.diagnostics.push(undefined(&located, &declared_names));
             }
         };
         declare.used();
-        if space.depth >= DEPTH_MAX {
+
+        if module_scope.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
                 "custom components are nested more than {DEPTH_MAX} levels deep"
             )));
         }
         self.report_unknown(&node, declare);
-        let given = InstanceArguments {
-            at,
+
+        let arguments = InstanceArguments {
+            at: located,
             variables: node.variables.clone(),
             references: node.references.clone(),
         };
-        let inside = ModuleScope {
+        let inner_scope = ModuleScope {
             id: node.id.clone(),
             kind: ScopeKind::Custom,
             variables: home.variables().clone(),
             outer: None,
             catalogue: Some(home),
-            given: Some(Arc::new(given)),
+            given: Some(Arc::new(arguments)),
             values: Some(values),
-            measured: space.measured,
-            depth: space.depth + 1,
+            measured: module_scope.measured,
+            depth: module_scope.depth + 1,
             imports: home.depth(),
         };
-        self.space(&inside, &declare.blocks);
+        self.build_scope(&inner_scope, &declare.blocks);
+
         let exports = declare.labels("export");
         let exports: Vec<Arc<str>> = exports
             .map(|label| join(&node.id, &format!("export.{label}")))
             .collect();
         let value = exports_of(&exports, |id| self.exports.get(id).cloned());
         node.kind = BlockKind::Instance(exports);
-        self.offer(node, value);
+        self.add_value_node(node, value);
     }
 
     /// Reports attributes that are not declared as arguments.
     fn report_unknown(&mut self, node: &PlannedNode, declare: &DeclareBlock) {
-        let known: Vec<&str> = declare.labels("argument").collect();
+        let declared_names: Vec<&str> = declare.labels("argument").collect();
         for attribute in node.block.body.attributes() {
             let name = attribute.name.text.as_str();
-            if known.contains(&name) {
+            if declared_names.contains(&name) {
                 continue;
             }
+
             let message = format!("unknown attribute {name:?} in block {:?}", node.name());
             let error = Diagnostic::error(&node.source, attribute.name.span, message);
-            let note = did_you_mean(name, known.iter().copied());
-            let note = note.unwrap_or_else(|| match known.as_slice() {
+            let note = did_you_mean(name, declared_names.iter().copied());
+            let note = note.unwrap_or_else(|| match declared_names.as_slice() {
                 [] => format!("note: block {:?} has no arguments", node.name()),
-                known => format!("note: the declared arguments are {}", known.join(", ")),
+                declared_names => format!(
+                    "note: the declared arguments are {}",
+                    declared_names.join(", ")
+                ),
             });
             self.diagnostics.push(error.with_note(note));
         }
@@ -95,13 +104,13 @@ impl GraphBuilder<'_> {
     /// values.
     pub(super) fn check_unused(
         &mut self,
-        space: &str,
+        module_scope: &str,
         catalogue: &CustomComponentCatalogue<'_>,
         depth: usize,
     ) {
         for declare in catalogue.declares().filter(|declare| !declare.is_used()) {
-            let inside = ModuleScope {
-                id: join(space, &declare.block.id()),
+            let inner_scope = ModuleScope {
+                id: join(module_scope, &declare.block.id()),
                 kind: ScopeKind::Custom,
                 variables: catalogue.variables().clone(),
                 outer: None,
@@ -112,8 +121,8 @@ impl GraphBuilder<'_> {
                 depth: depth + 1,
                 imports: catalogue.depth(),
             };
-            if inside.depth <= DEPTH_MAX {
-                self.space(&inside, &declare.blocks);
+            if inner_scope.depth <= DEPTH_MAX {
+                self.build_scope(&inner_scope, &declare.blocks);
             }
         }
     }

@@ -19,14 +19,14 @@ use crate::graph::{
 pub(in crate::graph) struct PendingFetch {
     id: Arc<str>,
     open: Opened,
-    place: ComponentSlot,
+    slot: ComponentSlot,
     number: u64,
     arguments: Box<dyn ErasedArguments>,
 }
 
 /// The result of a fetch.
 pub(in crate::graph) struct FetchedComponent {
-    place: ComponentSlot,
+    slot: ComponentSlot,
     number: u64,
     arguments: Box<dyn ErasedArguments>,
     result: Result<Arc<dyn ComponentInstance>, ComponentError>,
@@ -39,7 +39,7 @@ impl PendingFetch {
     pub(in crate::graph) async fn fetch(self) -> (Arc<str>, FetchedComponent) {
         let fetched = FetchedComponent {
             result: self.open.await,
-            place: self.place,
+            slot: self.slot,
             number: self.number,
             arguments: self.arguments,
         };
@@ -50,33 +50,34 @@ impl PendingFetch {
 impl GraphBuilder<'_> {
     /// Returns a new component's exports if they have been fetched, and otherwise records the
     /// fetch.
-    pub(super) fn fetched(
+    pub(super) fn fetch_component(
         &mut self,
-        live: RuntimeEnvironment<'_>,
+        environment: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
         arguments: Box<dyn ErasedArguments>,
     ) -> Option<Value> {
-        if let Some(fetched) = live.fetched.get(&node.id)
+        if let Some(fetched) = environment.fetched.get(&node.id)
             && fetched.arguments.equals(&*arguments)
         {
-            return self.opened(node, fetched, arguments);
+            return self.add_fetched(node, fetched, arguments);
         }
-        let present = live.running.get(&node.id);
-        let place = present.and_then(|present| ComponentSlot::of(present, &node));
-        let place = place.unwrap_or_else(|| ComponentSlot::new(&node, live.services));
-        let ctx = place.ctx(&node, live.services, live.publisher);
-        self.wanted.push(PendingFetch {
+
+        let existing = environment.running.get(&node.id);
+        let slot = existing.and_then(|existing| ComponentSlot::of(existing, &node));
+        let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
+        let ctx = slot.ctx(&node, environment.services, environment.publisher);
+        self.pending_fetches.push(PendingFetch {
             id: node.id,
             number: ctx.publisher.instance(),
             open: open(&*arguments, ctx),
-            place,
+            slot,
             arguments,
         });
         None
     }
 
-    fn opened(
+    fn add_fetched(
         &mut self,
         node: PlannedNode,
         fetched: &FetchedComponent,
@@ -89,15 +90,16 @@ impl GraphBuilder<'_> {
                 return None;
             }
         };
+
         let exports = instance.exports();
-        let work = NodeRuntime {
+        let runtime = NodeRuntime {
             arguments,
             instance,
             number: fetched.number,
-            port: fetched.place.port.clone(),
+            port: fetched.slot.port.clone(),
             task: None,
         };
-        let node = GraphNode::working(node, work, exports.clone(), fetched.place.health.clone());
+        let node = GraphNode::working(node, runtime, exports.clone(), fetched.slot.health.clone());
         self.prepared.push(PreparedNode::New(Box::new(node)));
         Some(exports)
     }

@@ -51,55 +51,66 @@ impl GraphBuilder<'_> {
     pub(super) fn foreach(
         &mut self,
         node: PlannedNode,
-        space: &ModuleScope<'_>,
+        module_scope: &ModuleScope<'_>,
         catalogue: &CustomComponentCatalogue<'_>,
         names: &Names,
     ) {
         let scope = self.scope(&node);
-        let (own, templates) = split_template(&node.block);
-        let evaluator = Evaluator::new(&node.source, &scope, &self.rules.library);
+        let (argument_body, templates) = split_template(&node.block);
+        let evaluator = Evaluator::new(&node.source, &scope, &self.settings.library);
         let mut decoder = Decoder::new(&node.block, &evaluator).ignoring_label();
-        let arguments = <Arguments as syntax::Arguments>::decode(&own, &mut decoder);
+        let arguments = <Arguments as syntax::Arguments>::decode(&argument_body, &mut decoder);
         self.diagnostics.extend(decoder.finish());
-        let values = node.listed(&scope, &self.rules.library);
-        let Some(template) = self.only(&node, &templates) else {
+
+        let values = node.listed(&scope, &self.settings.library);
+        let Some(template) = self.single_template(&node, &templates) else {
             return;
         };
-        if space.depth >= DEPTH_MAX {
+        if module_scope.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
                 "custom components are nested more than {DEPTH_MAX} levels deep"
             )));
         }
-        let measured = space.measured && arguments.as_ref().is_some_and(|a| a.enable_metrics);
+
+        let measured = module_scope.measured
+            && arguments
+                .as_ref()
+                .is_some_and(|decoded| decoded.enable_metrics);
         let variable = match (&arguments, values.get("var")) {
             (Some(arguments), _) => arguments.var.clone(),
             (None, Some(Value::String(name))) => name.to_string(),
             (None, _) => return,
         };
+
         let body = template.body.clone();
         let template = ForeachTemplate {
             node: &node,
             blocks: blocks(&node.source, body, &mut self.diagnostics),
             names,
             catalogue,
-            outer: space,
+            outer: module_scope,
             variable,
             measured,
         };
+
         match arguments {
             Some(arguments) => {
-                for (id, item) in identified(&arguments, &self.rules.library) {
-                    self.item(&template, &id, item);
+                for (id, item) in identify_items(&arguments, &self.settings.library) {
+                    self.build_item(&template, &id, item);
                 }
             }
-            None if self.live.is_none() => self.item(&template, "item", Value::Unknown),
+            None if self.live.is_none() => self.build_item(&template, "item", Value::Unknown),
             None => return,
         }
-        self.offer(node, Value::Object(values));
+        self.add_value_node(node, Value::Object(values));
     }
 
     /// Returns the template, and reports an error unless there is exactly one.
-    fn only<'t>(&mut self, node: &PlannedNode, templates: &[&'t Block]) -> Option<&'t Block> {
+    fn single_template<'t>(
+        &mut self,
+        node: &PlannedNode,
+        templates: &[&'t Block],
+    ) -> Option<&'t Block> {
         match templates {
             [only] => Some(only),
             [] => {
@@ -116,11 +127,11 @@ impl GraphBuilder<'_> {
         }
     }
 
-    fn item(&mut self, template: &ForeachTemplate<'_>, id: &str, item: Value) {
+    fn build_item(&mut self, template: &ForeachTemplate<'_>, id: &str, item: Value) {
         let ForeachTemplate { node, outer, .. } = template;
         let mut variables = node.variables.clone();
         variables.insert(template.variable.clone(), item);
-        let inside = ModuleScope {
+        let item_scope = ModuleScope {
             id: join(&node.id, id),
             kind: ScopeKind::Template,
             variables,
@@ -133,7 +144,7 @@ impl GraphBuilder<'_> {
             imports: outer.imports,
         };
         if !self.is_full(node) {
-            self.space(&inside, &template.blocks);
+            self.build_scope(&item_scope, &template.blocks);
         }
     }
 }
@@ -141,42 +152,42 @@ impl GraphBuilder<'_> {
 impl PlannedNode {
     /// The evaluated attributes of a `foreach`, used to detect a change of its items.
     pub(in crate::graph) fn listed(&self, scope: &dyn Scope, library: &Library) -> Object {
-        let (own, _) = split_template(&self.block);
-        self.attributes(&own, scope, library, &mut Diagnostics::default())
+        let (argument_body, _) = split_template(&self.block);
+        self.attributes(&argument_body, scope, library, &mut Diagnostics::default())
     }
 }
 
 /// Pairs each item with the name of its scope. Items with the same identifier are numbered.
-fn identified(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Value)> {
-    let mut seen: HashMap<String, usize> = HashMap::new();
+fn identify_items(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Value)> {
+    let mut occurrences: HashMap<String, usize> = HashMap::new();
     let items = arguments.collection.iter().map(|item| {
         let field = item.as_object().filter(|_| !arguments.id.is_empty());
         let field = field.and_then(|object| object.get(&arguments.id).cloned());
-        let known_by = field.unwrap_or_else(|| item.clone());
-        let print = fingerprint(&known_by, arguments.hash_string_id, library);
-        let count = seen.entry(print.clone()).or_default();
+        let identity = field.unwrap_or_else(|| item.clone());
+        let key = fingerprint(&identity, arguments.hash_string_id, library);
+        let count = occurrences.entry(key.clone()).or_default();
         *count += 1;
-        (format!("foreach_{print}_{count}").into(), item.clone())
+        (format!("foreach_{key}_{count}").into(), item.clone())
     });
     items.collect()
 }
 
 /// An item's identifier as part of a component ID: letters, digits and underscores.
-fn fingerprint(value: &Value, hash_texts: bool, library: &Library) -> String {
+fn fingerprint(value: &Value, hash_strings: bool, library: &Library) -> String {
     match value {
-        Value::String(text) if hash_texts => hash(text),
-        Value::String(text) => plain(text),
+        Value::String(text) if hash_strings => sha256_hex(text),
+        Value::String(text) => sanitize_id(text),
         Value::Bool(value) => value.to_string(),
-        Value::Number(Number::Float(value)) => plain(&format!("{value:.6}")),
-        Value::Number(Number::Int(value)) => plain(&value.to_string()),
+        Value::Number(Number::Float(value)) => sanitize_id(&format!("{value:.6}")),
+        Value::Number(Number::Int(value)) => sanitize_id(&value.to_string()),
         Value::Number(Number::Uint(value)) => value.to_string(),
-        other => hash(&notation(other, library)),
+        other => sha256_hex(&format_go_syntax(other, library)),
     }
 }
 
 /// Formats a value in Go syntax, which Alloy hashes. Secrets are redacted, so that an ID cannot
 /// leak one.
-fn notation(value: &Value, library: &Library) -> String {
+fn format_go_syntax(value: &Value, library: &Library) -> String {
     let format = library.get("string").and_then(Value::as_object);
     let budget = Budget::new(Limits::default());
     if let Some(Value::Function(format)) = format.as_ref().and_then(|names| names.get("format"))
@@ -187,12 +198,12 @@ fn notation(value: &Value, library: &Library) -> String {
     value.to_string()
 }
 
-fn plain(text: &str) -> String {
+fn sanitize_id(text: &str) -> String {
     let part = |c: char| if c.is_alphanumeric() { c } else { '_' };
     text.chars().map(part).collect()
 }
 
-fn hash(text: &str) -> String {
+fn sha256_hex(text: &str) -> String {
     format!("{:x}", Sha256::digest(text))
 }
 
@@ -240,12 +251,12 @@ mod tests {
                 vec![&format!("foreach_{all}_1")],
             ),
         ] {
-            let found = identified(&arguments, &library);
+            let found = identify_items(&arguments, &library);
             let found: Vec<&str> = found.iter().map(|(id, _)| &**id).collect();
             assert_eq!(found, expected);
         }
         let whole = arguments(vec![named("x"), named("y")], "other", false);
-        let found = identified(&whole, &library);
+        let found = identify_items(&whole, &library);
         assert_eq!(found[0].0.len(), "foreach__1".len() + 64);
         assert_ne!(found[0].0, found[1].0);
     }

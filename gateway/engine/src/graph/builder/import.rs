@@ -25,14 +25,15 @@ impl GraphBuilder<'_> {
         &mut self,
         node: PlannedNode,
         definition: &'static Definition,
-        space: &ModuleScope<'_>,
+        module_scope: &ModuleScope<'_>,
         catalogue: &mut CustomComponentCatalogue<'_>,
     ) {
         let (Some(read), Some(open)) = (definition.read, definition.open) else {
             return;
         };
+
         let scope = self.scope(&node);
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let evaluated = node.evaluate(definition, &scope, library, &mut self.diagnostics);
         if self.live.is_none() && node.lacks_files(&evaluated.files, &mut self.diagnostics) {
             return;
@@ -40,73 +41,77 @@ impl GraphBuilder<'_> {
         let Some(arguments) = evaluated.arguments else {
             return;
         };
-        if space.imports >= IMPORT_DEPTH_MAX || space.depth >= DEPTH_MAX {
+
+        if module_scope.imports >= IMPORT_DEPTH_MAX || module_scope.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
                 "more than {IMPORT_DEPTH_MAX} modules import each other; check for an import cycle"
             )));
         }
-        let known = node.clone();
-        let test_mode = self.live.and_then(|live| live.test_mode);
-        let given = test_mode.and_then(|it| it.modules.get(&*node.id));
+
+        let planned = node.clone();
+        let test_mode = self.live.and_then(|environment| environment.test_mode);
+        let test_module = test_mode.and_then(|mode| mode.modules.get(&*node.id));
         let module = match self.live {
-            _ if given.is_some() => given.cloned(),
-            Some(live) => self.content(live, node, open, arguments),
-            None => match read(&*arguments, &known.id) {
+            _ if test_module.is_some() => test_module.cloned(),
+            Some(environment) => self.resolve_content(environment, node, open, arguments),
+            None => match read(&*arguments, &planned.id) {
                 Some(Ok(module)) => Some(module),
                 Some(Err(reason)) => {
-                    self.report_fetch_error(&known, &reason);
+                    self.report_fetch_error(&planned, &reason);
                     None
                 }
                 None => None,
             },
         };
+
         if let Some(module) = module
-            && let Some(inside) = self.module(&known, &module, space)
+            && let Some(imported) = self.build_module(&planned, &module, module_scope)
         {
-            let inside = Arc::new(inside);
-            catalogue.import(known.label(), inside.clone());
+            let imported = Arc::new(imported);
+            catalogue.import(planned.label(), imported.clone());
             if self.live.is_none() {
-                self.modules.push((known.id, inside));
+                self.modules.push((planned.id, imported));
             }
         }
     }
 
     /// Returns an import's module, from the running instance if its arguments are unchanged, or
     /// else from a completed fetch.
-    fn content(
+    fn resolve_content(
         &mut self,
-        live: RuntimeEnvironment<'_>,
+        environment: RuntimeEnvironment<'_>,
         node: PlannedNode,
         open: Open,
         arguments: Box<dyn ErasedArguments>,
     ) -> Option<ModuleContent> {
-        let present = live.running.get(&node.id);
-        if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
-            let waiting = live.waiting.filter(|id| **id == node.id);
-            let content = waiting.and(present.candidate.clone());
-            let module = ModuleContent::of(content.as_ref().unwrap_or(&present.exports));
+        let existing = environment.running.get(&node.id);
+        if let Some(existing) = existing.filter(|existing| existing.would_be(&node, &*arguments)) {
+            let waiting = environment.waiting.filter(|id| **id == node.id);
+            let content = waiting.and(existing.candidate.clone());
+            let module = ModuleContent::of(content.as_ref().unwrap_or(&existing.exports));
             self.prepared.push(PreparedNode::Kept(node, content));
             return module;
         }
-        if !live.may_fetch(&node.name()) {
-            let why = format!(
+
+        if !environment.may_fetch(&node.name()) {
+            let reason = format!(
                 "tests do not fetch modules; provide it with modules = {{\"{}\" = \
                  \"module.alloy\"}}",
                 node.id
             );
-            self.report_fetch_error(&node, &why.into());
+            self.report_fetch_error(&node, &reason.into());
             return None;
         }
-        let exports = self.fetched(live, node, open, arguments)?;
+        let exports = self.fetch_component(environment, node, open, arguments)?;
         ModuleContent::of(&exports)
     }
 
     /// Evaluates a module and returns its declarations.
-    fn module(
+    fn build_module(
         &mut self,
         node: &PlannedNode,
         module: &ModuleContent,
-        space: &ModuleScope<'_>,
+        module_scope: &ModuleScope<'_>,
     ) -> Option<CustomComponentCatalogue<'static>> {
         self.files += module.files.len();
         if self.files > FILES_MAX {
@@ -114,17 +119,19 @@ impl GraphBuilder<'_> {
             self.diagnostics.push(node.error(message));
             return None;
         }
-        let before = std::mem::take(&mut self.diagnostics);
+
+        let outer_diagnostics = std::mem::take(&mut self.diagnostics);
         let mut located = Vec::new();
         for source in &module.files {
             let (file, errors) = syntax::parse(source);
             self.diagnostics.extend(errors);
             located.extend(blocks(source, file.body, &mut self.diagnostics));
         }
-        let inherited = || space.variables.get(MODULE_PATH).cloned();
+
+        let inherited = || module_scope.variables.get(MODULE_PATH).cloned();
         let path = module.path.as_deref().map(Value::from).or_else(inherited);
         let variables = path.map(|path| (MODULE_PATH.to_owned(), path));
-        let inside = ModuleScope {
+        let inner_scope = ModuleScope {
             id: node.id.clone(),
             kind: ScopeKind::Imported {
                 remote: module.remote,
@@ -134,16 +141,18 @@ impl GraphBuilder<'_> {
             catalogue: None,
             given: None,
             values: None,
-            measured: space.measured,
-            depth: space.depth + 1,
-            imports: space.imports + 1,
+            measured: module_scope.measured,
+            depth: module_scope.depth + 1,
+            imports: module_scope.imports + 1,
         };
-        let catalogue = self.space(&inside, &located);
-        let found = std::mem::replace(&mut self.diagnostics, before);
+        let catalogue = self.build_scope(&inner_scope, &located);
+
+        let module_diagnostics = std::mem::replace(&mut self.diagnostics, outer_diagnostics);
         if module.secret {
-            self.diagnostics.extend(hidden(node, &found));
+            self.diagnostics
+                .extend(redact_diagnostics(node, &module_diagnostics));
         } else {
-            self.diagnostics.extend(found);
+            self.diagnostics.extend(module_diagnostics);
         }
         Some(catalogue)
     }
@@ -152,28 +161,31 @@ impl GraphBuilder<'_> {
     /// because they never run.
     pub(super) fn check_modules(&mut self) {
         let errors = std::mem::take(&mut self.diagnostics);
-        let mut at = 0;
+        let mut index = 0;
         // Validation may add further modules.
-        while let Some((id, module)) = self.modules.get(at).cloned() {
+        while let Some((id, module)) = self.modules.get(index).cloned() {
             self.check_unused(&id, &module, 0);
-            at += 1;
+            index += 1;
         }
+
         let warnings = std::mem::replace(&mut self.diagnostics, errors);
-        self.diagnostics.extend(warnings.into_iter().map(|found| {
-            let note = "note: nothing uses this custom component of the module";
-            Diagnostic {
-                severity: Severity::Warning,
-                ..found.with_note(note)
-            }
-        }));
+        self.diagnostics
+            .extend(warnings.into_iter().map(|diagnostic| {
+                let note = "note: nothing uses this custom component of the module";
+                Diagnostic {
+                    severity: Severity::Warning,
+                    ..diagnostic.with_note(note)
+                }
+            }));
     }
 }
 
 /// Summarises a secret module's errors without quoting it.
-fn hidden(node: &PlannedNode, found: &Diagnostics) -> Option<Diagnostic> {
-    let first = found.iter().next()?;
-    let at = first.file.position(first.span.start);
-    let (count, line) = (found.len(), at.line);
+fn redact_diagnostics(node: &PlannedNode, module_diagnostics: &Diagnostics) -> Option<Diagnostic> {
+    let first = module_diagnostics.iter().next()?;
+    let position = first.file.position(first.span.start);
+    let count = module_diagnostics.len();
+    let line = position.line;
     let message = format!(
         "the module is a secret and cannot be shown; it has {count} errors, the first in line \
          {line}"

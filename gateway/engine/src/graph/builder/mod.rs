@@ -43,7 +43,7 @@ const MODULE_PATH: &str = "module_path";
 
 /// A graph under construction.
 pub(super) struct GraphBuilder<'a> {
-    rules: &'a PlanSettings,
+    settings: &'a PlanSettings,
     live: Option<RuntimeEnvironment<'a>>,
     /// The services for components that are built only for validation.
     validation: Option<ValidationServices>,
@@ -54,7 +54,7 @@ pub(super) struct GraphBuilder<'a> {
     /// Nodes built in an earlier pass, while fetches were outstanding.
     pub(super) ready: Ready,
     /// The fetches that must complete before the graph can be built.
-    pub(super) wanted: Vec<PendingFetch>,
+    pub(super) pending_fetches: Vec<PendingFetch>,
     /// The number of imported files.
     files: usize,
     /// The imported modules, during validation.
@@ -70,7 +70,7 @@ pub(super) struct RuntimeEnvironment<'a> {
     pub(super) running: &'a Nodes,
     pub(super) services: &'a Services,
     pub(super) publisher: &'a ExportPublisher,
-    pub(super) meters: &'a EngineMetrics,
+    pub(super) metrics: &'a EngineMetrics,
     pub(super) fetched: &'a FetchedById,
     /// The import whose new content is being applied.
     pub(super) waiting: Option<&'a Arc<str>>,
@@ -126,16 +126,19 @@ impl PreparedNode {
 }
 
 impl<'a> GraphBuilder<'a> {
-    pub(super) fn new(rules: &'a PlanSettings, live: Option<RuntimeEnvironment<'a>>) -> Self {
+    pub(super) fn new(
+        settings: &'a PlanSettings,
+        environment: Option<RuntimeEnvironment<'a>>,
+    ) -> Self {
         Self {
-            rules,
-            validation: live.is_none().then(ValidationServices::new),
-            live,
+            settings,
+            validation: environment.is_none().then(ValidationServices::new),
+            live: environment,
             diagnostics: Diagnostics::default(),
             exports: HashMap::new(),
             prepared: Vec::new(),
             ready: Ready::new(),
-            wanted: Vec::new(),
+            pending_fetches: Vec::new(),
             files: 0,
             modules: Vec::new(),
             full: false,
@@ -151,9 +154,10 @@ impl<'a> GraphBuilder<'a> {
             self.diagnostics.extend(errors);
             located.extend(blocks(source, file.body, &mut self.diagnostics));
         }
-        let folder = files.first().map_or(".", |file| directory_of(file.name()));
-        let variables = [(MODULE_PATH.to_owned(), Value::from(folder))];
-        let space = ModuleScope {
+
+        let directory = files.first().map_or(".", |file| directory_of(file.name()));
+        let variables = [(MODULE_PATH.to_owned(), Value::from(directory))];
+        let module_scope = ModuleScope {
             id: prefix.into(),
             kind: match prefix {
                 "" => ScopeKind::Root,
@@ -168,7 +172,8 @@ impl<'a> GraphBuilder<'a> {
             depth: 0,
             imports: 0,
         };
-        self.space(&space, &located);
+
+        self.build_scope(&module_scope, &located);
         self.check_modules();
         // A handler that failed to build is missing from the graph.
         if !self.diagnostics.has_errors() {
@@ -181,16 +186,17 @@ impl<'a> GraphBuilder<'a> {
     }
 
     /// Evaluates a scope recursively, and returns its custom components.
-    fn space<'s>(
+    fn build_scope<'s>(
         &mut self,
-        space: &ModuleScope<'s>,
+        module_scope: &ModuleScope<'s>,
         blocks: &[LocatedBlock],
     ) -> CustomComponentCatalogue<'s> {
         let ScopePlan {
             nodes,
             mut catalogue,
             names,
-        } = ScopePlan::new(space, blocks, self.rules, &mut self.diagnostics);
+        } = ScopePlan::new(module_scope, blocks, self.settings, &mut self.diagnostics);
+
         for node in nodes {
             if self.is_full(&node) {
                 return catalogue;
@@ -199,22 +205,26 @@ impl<'a> GraphBuilder<'a> {
             {
                 node.warn(&mut self.diagnostics);
             }
-            let _evaluation = self.live.map(|live| live.meters.evaluate(&node.id));
+
+            let _evaluation = self
+                .live
+                .map(|environment| environment.metrics.evaluate(&node.id));
             match node.kind {
                 BlockKind::Component(definition) => self.component(node, definition),
-                BlockKind::Argument(_) => self.argument(node, space),
+                BlockKind::Argument(_) => self.argument(node, module_scope),
                 BlockKind::Export => self.export(node),
-                BlockKind::Instance(_) => self.instance(node, space, &catalogue),
-                BlockKind::Foreach => self.foreach(node, space, &catalogue, &names),
+                BlockKind::Instance(_) => self.instance(node, module_scope, &catalogue),
+                BlockKind::Foreach => self.foreach(node, module_scope, &catalogue, &names),
                 BlockKind::Import(definition) => {
-                    self.import(node, definition, space, &mut catalogue)
+                    self.import(node, definition, module_scope, &mut catalogue)
                 }
                 BlockKind::Declare | BlockKind::Unusable => {}
             }
         }
+
         // A module's declarations may be used by its importer.
-        if self.live.is_none() && !matches!(space.kind, ScopeKind::Imported { .. }) {
-            self.check_unused(&space.id, &catalogue, space.depth);
+        if self.live.is_none() && !matches!(module_scope.kind, ScopeKind::Imported { .. }) {
+            self.check_unused(&module_scope.id, &catalogue, module_scope.depth);
         }
         catalogue
     }
@@ -222,13 +232,13 @@ impl<'a> GraphBuilder<'a> {
     /// The names visible to a node's expressions.
     fn scope(&self, node: &PlannedNode) -> NodeScope {
         let value = |id: &Arc<str>| self.exports.get(id).cloned().unwrap_or(Value::Unknown);
-        let seen = node.references.iter();
-        let seen = seen.map(|reference| (reference.name.clone(), value(&reference.id)));
-        NodeScope::new(&node.variables, seen)
+        let exports = node.references.iter();
+        let exports = exports.map(|reference| (reference.name.clone(), value(&reference.id)));
+        NodeScope::new(&node.variables, exports)
     }
 
     /// Adds a node that is only a value.
-    fn offer(&mut self, node: PlannedNode, value: Value) {
+    fn add_value_node(&mut self, node: PlannedNode, value: Value) {
         self.exports.insert(node.id.clone(), value.clone());
         self.prepared.push(PreparedNode::Value(node, value));
     }
@@ -259,7 +269,7 @@ pub fn structural(name: &str) -> Option<&'static Schema> {
 fn directory_of(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some(("", _)) => "/",
-        Some((folder, _)) => folder,
+        Some((directory, _)) => directory,
         None => ".",
     }
 }

@@ -21,7 +21,7 @@ impl RuntimeEnvironment<'_> {
     /// Whether a component of this type may fetch its exports.
     pub(super) fn may_fetch(&self, name: &str) -> bool {
         let test_mode = self.test_mode;
-        test_mode.is_none_or(|it| (it.part)(name) != TestRole::Stands)
+        test_mode.is_none_or(|mode| (mode.part)(name) != TestRole::Stands)
     }
 
     /// Whether a component of this type may fail to build because a file is missing.
@@ -32,21 +32,27 @@ impl RuntimeEnvironment<'_> {
         files: &[(Span, String)],
     ) -> bool {
         let test_mode = self.test_mode;
-        test_mode.is_some_and(|it| (it.part)(name) != TestRole::Runs)
+        test_mode.is_some_and(|mode| (mode.part)(name) != TestRole::Runs)
             && node.lacks_files(files, &mut Diagnostics::default())
     }
 }
 
 impl GraphBuilder<'_> {
     /// Uses the exports from the test for a component that may not fetch them.
-    pub(super) fn given(&mut self, live: RuntimeEnvironment<'_>, node: PlannedNode) {
-        let given = live.test_mode.and_then(|it| it.exports.get(&*node.id));
-        match given.cloned() {
-            Some(exports) => self.offer(node, Value::Object(exports)),
+    pub(super) fn use_test_exports(
+        &mut self,
+        environment: RuntimeEnvironment<'_>,
+        node: PlannedNode,
+    ) {
+        let configured = environment
+            .test_mode
+            .and_then(|mode| mode.exports.get(&*node.id));
+        match configured.cloned() {
+            Some(exports) => self.add_value_node(node, Value::Object(exports)),
             None => {
-                let why = "tests do not fetch data, and this test does not specify the component's \
+                let reason = "tests do not fetch data, and this test does not specify the component's \
                      exports";
-                self.report_fetch_error(&node, &why.into());
+                self.report_fetch_error(&node, &reason.into());
             }
         }
     }
@@ -56,11 +62,11 @@ impl GraphBuilder<'_> {
     /// them.
     pub(super) fn substitute(
         &mut self,
-        live: RuntimeEnvironment<'_>,
+        environment: RuntimeEnvironment<'_>,
         node: PlannedNode,
         definition: &'static Definition,
     ) {
-        let Some(test_mode) = live.test_mode else {
+        let Some(test_mode) = environment.test_mode else {
             return;
         };
         if (test_mode.part)(definition.name) == TestRole::Runs {
@@ -71,24 +77,26 @@ impl GraphBuilder<'_> {
             }
             return;
         }
-        let place = ComponentSlot::new(&node, live.services);
+
+        let slot = ComponentSlot::new(&node, environment.services);
         let fields = (definition.exports)().fields.iter();
         let exports = fields.map(|field| {
-            let handle = (test_mode.handle)(&field.type_name, &place.port);
+            let handle = (test_mode.handle)(&field.type_name, &slot.port);
             let value = handle.unwrap_or_else(|| Value::unknown_of(&field.type_name));
             (field.name.clone(), value)
         });
         let exports = Value::Object(exports.collect::<Object>());
         let exports = test_mode.exports(&node.id, exports);
         self.exports.insert(node.id.clone(), exports.clone());
-        let work = NodeRuntime {
+
+        let runtime = NodeRuntime {
             arguments: Box::new(PlaceholderArguments),
             instance: Arc::new(PlaceholderArguments),
             number: 0,
-            port: place.port,
+            port: slot.port,
             task: None,
         };
-        let node = GraphNode::working(node, work, exports, place.health);
+        let node = GraphNode::working(node, runtime, exports, slot.health);
         self.prepared.push(PreparedNode::New(Box::new(node)));
     }
 }

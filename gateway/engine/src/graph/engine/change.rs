@@ -18,9 +18,9 @@ impl Engine {
     /// Applies pending changes for the lifetime of the engine.
     pub(super) async fn follow_changes(&self) {
         loop {
-            let waits = self.state.lock().await.nodes.values().any(GraphNode::waits);
-            let again = async {
-                if waits {
+            let has_pending_change = self.state.lock().await.nodes.values().any(GraphNode::waits);
+            let retry_timer = async {
+                if has_pending_change {
                     tokio::time::sleep(RETRY).await
                 } else {
                     std::future::pending().await
@@ -28,7 +28,7 @@ impl Engine {
             };
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = again => {}
+                () = retry_timer => {}
             }
             while self.change_one().await {}
         }
@@ -42,6 +42,7 @@ impl Engine {
             let waiting = state.nodes.values().filter(|node| node.waits());
             waiting.map(|node| node.planned.id.clone()).collect()
         };
+
         for id in waiting {
             match self.change(None, Some(&id)).await {
                 Ok(changed) => {
@@ -55,21 +56,23 @@ impl Engine {
                     );
                     return true;
                 }
-                Err(diagnostics) => self.keep(&id, diagnostics).await,
+                Err(diagnostics) => self.report_failed_change(&id, diagnostics).await,
             }
         }
         false
     }
 
     /// Reports why a change was not applied.
-    async fn keep(&self, id: &Arc<str>, mut diagnostics: Diagnostics) {
+    async fn report_failed_change(&self, id: &Arc<str>, mut diagnostics: Diagnostics) {
         diagnostics.sort();
         let lines = diagnostics.iter().map(|diagnostic| {
-            let at = diagnostic.file.position(diagnostic.span.start);
-            let (file, message) = (diagnostic.file.name(), &diagnostic.message);
-            format!("{file}:{}:{}: {message}", at.line, at.column)
+            let position = diagnostic.file.position(diagnostic.span.start);
+            let file = diagnostic.file.name();
+            let message = &diagnostic.message;
+            format!("{file}:{}:{}: {message}", position.line, position.column)
         });
         let reasons = lines.collect::<Vec<_>>().join("; ");
+
         let message =
             format!("failed to apply a change; the previous components keep running: {reasons}");
         tracing::error!(component = %id, "{message}");

@@ -34,8 +34,9 @@ impl Engine {
         let state = self.state.lock().await;
         let node = state.nodes.get(id)?;
         let planned = &node.planned;
+
         let scope = scope(&state.nodes, &planned.variables, &planned.references);
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let body = &planned.block.body;
         let arguments = match &planned.kind {
             BlockKind::Component(definition) | BlockKind::Import(definition) => {
@@ -49,12 +50,13 @@ impl Engine {
                 status::object_to_json(&values)
             }
         };
+
         Some(NodeDetail {
             view,
             arguments,
             exports: exports(node),
             debug_info: match &node.work {
-                Some(work) => status::blocks_to_json(&work.instance.debug_info()),
+                Some(runtime) => status::blocks_to_json(&runtime.instance.debug_info()),
                 None => json!([]),
             },
             healths: node.health.changes(),

@@ -34,19 +34,21 @@ impl Engine {
             id,
             instance,
             exports,
-            at,
+            at: published_at,
         } = published;
         let nodes = &mut self.state.lock().await.nodes;
-        self.meters.waited(at);
+        self.metrics.waited(published_at);
+
         let Some(node) = nodes.get_mut(&id) else {
             return;
         };
-        let number = node.work.as_ref().map(|work| work.number);
-        if number != Some(instance) {
+        let instance_id = node.work.as_ref().map(|runtime| runtime.number);
+        if instance_id != Some(instance) {
             return;
         }
+
         if matches!(node.planned.kind, BlockKind::Import(_)) {
-            self.offer(node, exports);
+            self.stage_module(node, exports);
         } else if node.exports != exports {
             node.exports = exports;
             self.reevaluate(nodes, &id);
@@ -54,7 +56,7 @@ impl Engine {
     }
 
     /// Records an import's new content as a pending change.
-    fn offer(&self, node: &mut GraphNode, content: Value) {
+    fn stage_module(&self, node: &mut GraphNode, content: Value) {
         if node.exports == content {
             // The content has changed back.
             node.candidate = None;
@@ -67,18 +69,18 @@ impl Engine {
 
     /// Re-evaluates all dependents of a node in dependency order.
     fn reevaluate(&self, nodes: &mut Nodes, changed: &Arc<str>) {
-        let _evaluating = self.meters.evaluating();
+        let _evaluating = self.metrics.evaluating();
         let mut dirty = HashSet::from([changed.clone()]);
-        for at in 0..nodes.len() {
-            let planned = &nodes[at].planned;
+        for index in 0..nodes.len() {
+            let planned = &nodes[index].planned;
             if !planned.needs().any(|id| dirty.contains(id)) {
                 continue;
             }
-            match self.evaluate(nodes, at) {
-                Ok(true) => drop(dirty.insert(nodes[at].planned.id.clone())),
+            match self.evaluate(nodes, index) {
+                Ok(true) => drop(dirty.insert(nodes[index].planned.id.clone())),
                 Ok(false) => {}
                 Err(reason) => {
-                    let node = &nodes[at];
+                    let node = &nodes[index];
                     tracing::error!(component = %node.planned.id, "failed to evaluate the \
                         component's arguments: {reason}");
                     node.health.evaluated(Health::unhealthy(reason));
@@ -88,22 +90,27 @@ impl Engine {
     }
 
     /// Re-evaluates one node, and returns whether its exports changed.
-    fn evaluate(&self, nodes: &mut Nodes, at: usize) -> Result<bool, String> {
-        let planned = &nodes[at].planned;
-        let _evaluation = self.meters.evaluate(&planned.id);
+    fn evaluate(&self, nodes: &mut Nodes, index: usize) -> Result<bool, String> {
+        let planned = &nodes[index].planned;
+        let _evaluation = self.metrics.evaluate(&planned.id);
         let scope = scope(nodes, &planned.variables, &planned.references);
         let mut diagnostics = Diagnostics::default();
-        let library = &self.rules.library;
+        let library = &self.settings.library;
+
         let value = match &planned.kind {
             BlockKind::Component(definition) if definition.open.is_none() => {
-                return self.rebuild(nodes, at, definition, &scope);
+                return self.rebuild(nodes, index, definition, &scope);
             }
-            BlockKind::Argument(given) => {
-                let outside = match given {
-                    Some(given) => self::scope(nodes, &given.variables, &given.references),
+            BlockKind::Argument(instance_arguments) => {
+                let caller_scope = match instance_arguments {
+                    Some(instance_arguments) => self::scope(
+                        nodes,
+                        &instance_arguments.variables,
+                        &instance_arguments.references,
+                    ),
                     None => NodeScope::default(),
                 };
-                let value = planned.argument(&outside, &scope, library, &mut diagnostics);
+                let value = planned.argument(&caller_scope, &scope, library, &mut diagnostics);
                 value.map(|value| Value::object([("value", value)]))
             }
             BlockKind::Export => planned.exported(&scope, library, &mut diagnostics),
@@ -112,7 +119,7 @@ impl Engine {
             })),
             BlockKind::Foreach => {
                 let values = Value::Object(planned.listed(&scope, library));
-                let node = &mut nodes[at];
+                let node = &mut nodes[index];
                 let differs = node.exports != values;
                 return Ok(self.record_change(node, differs));
             }
@@ -121,16 +128,18 @@ impl Engine {
                 let Some(arguments) = evaluated.arguments else {
                     return Err(diagnostics.render());
                 };
-                let node = &mut nodes[at];
+                let node = &mut nodes[index];
                 let differs = !node.would_be(&node.planned, &*arguments);
                 return Ok(self.record_change(node, differs));
             }
             BlockKind::Declare | BlockKind::Unusable => return Ok(false),
         };
+
         let Some(value) = value.filter(|_| !diagnostics.has_errors()) else {
             return Err(diagnostics.render());
         };
-        let node = &mut nodes[at];
+
+        let node = &mut nodes[index];
         node.health
             .evaluated(Health::healthy("component evaluated"));
         let changed = node.exports != value;
@@ -154,42 +163,48 @@ impl Engine {
     fn rebuild(
         &self,
         nodes: &mut Nodes,
-        at: usize,
+        index: usize,
         definition: &Definition,
         scope: &NodeScope,
     ) -> Result<bool, String> {
-        let node = &mut nodes[at];
+        let node = &mut nodes[index];
         let planned = &node.planned;
         let mut diagnostics = Diagnostics::default();
-        let library = &self.rules.library;
+        let library = &self.settings.library;
         let evaluated = planned.evaluate(definition, scope, library, &mut diagnostics);
         let arguments = evaluated.arguments;
         let Some(arguments) = arguments.filter(|_| !diagnostics.has_errors()) else {
             return Err(diagnostics.render());
         };
+
         if node.would_be(planned, &*arguments) {
             node.health
                 .evaluated(Health::healthy("component evaluated"));
             return Ok(false);
         }
-        let Some(place) = ComponentSlot::of(node, planned) else {
+
+        let Some(slot) = ComponentSlot::of(node, planned) else {
             return Ok(false);
         };
-        let ctx = place.ctx(planned, &self.services, &self.publisher);
-        let number = ctx.publisher.instance();
+        let ctx = slot.ctx(planned, &self.services, &self.publisher);
+        let instance_id = ctx.publisher.instance();
         let instance = planned
             .build(&*arguments, ctx)
             .map_err(|diagnostic| diagnostic.message)?;
+
         let exports = instance.exports();
         let changed = node.exports != exports;
         node.exports = exports;
+
         let predecessor = node.take_task();
-        if let Some(work) = &mut node.work {
-            (work.arguments, work.instance) = (arguments, instance);
-            work.number = number;
-            work.instance.install();
+        if let Some(runtime) = &mut node.work {
+            runtime.arguments = arguments;
+            runtime.instance = instance;
+            runtime.number = instance_id;
+            runtime.instance.install();
         }
         node.start(predecessor, self.stop_deadline);
+
         let id = &node.planned.id;
         tracing::info!(component = %id, "component updated after a referenced value changed");
         Ok(changed)
@@ -198,9 +213,9 @@ impl Engine {
 
 /// The scope for expressions over the running nodes.
 pub(super) fn scope(nodes: &Nodes, variables: &Object, references: &[NodeReference]) -> NodeScope {
-    let seen = references.iter().filter_map(|reference| {
+    let exports = references.iter().filter_map(|reference| {
         let node = nodes.get(&reference.id)?;
         Some((reference.name.clone(), node.exports.clone()))
     });
-    NodeScope::new(variables, seen)
+    NodeScope::new(variables, exports)
 }

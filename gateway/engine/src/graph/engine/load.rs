@@ -40,10 +40,10 @@ impl Engine {
     #[boxed]
     pub async fn load(&self, files: &[SourceFile]) -> Result<ReloadSummary, Diagnostics> {
         let _changing = self.changing.lock().await;
-        let reloaded = self.change(Some(files.into()), None).await?;
+        let summary = self.change(Some(files.into()), None).await?;
         // A pending change that failed before may succeed now.
         self.changed.notify_one();
-        Ok(reloaded)
+        Ok(summary)
     }
 
     /// Loads `files`, or reloads the current files with the pending change of the node `waiting`.
@@ -53,34 +53,37 @@ impl Engine {
         files: Option<Arc<[SourceFile]>>,
         waiting: Option<&Arc<str>>,
     ) -> Result<ReloadSummary, Diagnostics> {
-        let (mut fetched, mut ready) = (FetchedById::new(), Ready::new());
+        let mut fetched = FetchedById::new();
+        let mut ready = Ready::new();
         for _ in 0..PASSES_MAX {
             let mut state = self.state.lock().await;
             if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(GraphNode::waits)) {
                 // The graph has stopped, or the pending change was reverted.
                 return Ok(ReloadSummary::default());
             }
+
             let files = files.clone().unwrap_or_else(|| state.files.clone());
-            let drafted = self.draft(&state, &files, &fetched, ready, waiting)?;
-            let (prepared, wanted, warnings) = drafted;
-            if wanted.is_empty() {
+            let plan = self.prepare_graph(&state, &files, &fetched, ready, waiting)?;
+            let (prepared, fetches, warnings) = plan;
+            if fetches.is_empty() {
                 state.files = files;
                 return Ok(ReloadSummary {
                     warnings,
                     ..self.swap(&mut state, prepared)
                 });
             }
+
             drop(state);
             let new = prepared.into_iter().filter_map(PreparedNode::into_new);
             ready = new.map(|node| (node.planned.id.clone(), node)).collect();
-            let wanted = wanted.into_iter().map(PendingFetch::fetch);
-            fetched.extend(futures::future::join_all(wanted).await);
+            let fetches = fetches.into_iter().map(PendingFetch::fetch);
+            fetched.extend(futures::future::join_all(fetches).await);
         }
         Err(self.unstable_imports_error(files))
     }
 
     /// Builds the graph alongside the running one, as far as its fetches have completed.
-    fn draft(
+    fn prepare_graph(
         &self,
         state: &EngineState,
         files: &[SourceFile],
@@ -88,24 +91,29 @@ impl Engine {
         ready: Ready,
         waiting: Option<&Arc<str>>,
     ) -> Result<(Vec<PreparedNode>, Vec<PendingFetch>, Diagnostics), Diagnostics> {
-        let live = RuntimeEnvironment {
+        let environment = RuntimeEnvironment {
             running: &state.nodes,
             services: &self.services,
             publisher: &self.publisher,
-            meters: &self.meters,
+            metrics: &self.metrics,
             fetched,
             waiting,
             test_mode: self.test_mode.as_ref(),
         };
+
         // Continue after errors, so that all of them are reported at once.
-        let _evaluating = self.meters.evaluating();
-        let mut draft = GraphBuilder::new(&self.rules, Some(live));
-        draft.ready = ready;
-        draft.root(&self.prefix, files);
-        if draft.wanted.is_empty() && draft.diagnostics.has_errors() {
-            return Err(draft.diagnostics);
+        let _evaluating = self.metrics.evaluating();
+        let mut builder = GraphBuilder::new(&self.settings, Some(environment));
+        builder.ready = ready;
+        builder.root(&self.prefix, files);
+        if builder.pending_fetches.is_empty() && builder.diagnostics.has_errors() {
+            return Err(builder.diagnostics);
         }
-        Ok((draft.prepared, draft.wanted, draft.diagnostics))
+        Ok((
+            builder.prepared,
+            builder.pending_fetches,
+            builder.diagnostics,
+        ))
     }
 
     /// The error for imports that never settle.
@@ -119,15 +127,17 @@ impl Engine {
     /// Replaces the running graph. This cannot fail.
     fn swap(&self, state: &mut EngineState, prepared: Vec<PreparedNode>) -> ReloadSummary {
         let mut old = std::mem::take(&mut state.nodes);
-        let mut reloaded = ReloadSummary::default();
+        let mut summary = ReloadSummary::default();
         state.nodes.reserve(prepared.len());
+
         for prepared in &prepared {
             if let PreparedNode::New(node) = prepared
-                && let Some(work) = &node.work
+                && let Some(runtime) = &node.work
             {
-                work.instance.install();
+                runtime.instance.install();
             }
         }
+
         for prepared in prepared {
             let node = match prepared {
                 PreparedNode::Kept(planned, content) => {
@@ -137,36 +147,37 @@ impl Engine {
                     node.planned = planned;
                     node.stale = false;
                     if let Some(content) = content {
-                        (node.exports, node.candidate) = (content, None);
+                        node.exports = content;
+                        node.candidate = None;
                         let health = Health::healthy("module updated");
                         node.health.evaluated(health);
                     }
-                    reloaded.kept += 1;
+                    summary.kept += 1;
                     node
                 }
                 PreparedNode::New(mut node) => {
                     let id = node.planned.id.clone();
                     let mut predecessor = old.swap_remove(&id);
                     match predecessor {
-                        Some(_) => reloaded.replaced.push(id.clone()),
-                        None => reloaded.started.push(id.clone()),
+                        Some(_) => summary.replaced.push(id.clone()),
+                        None => summary.started.push(id.clone()),
                     }
                     // It may have been added again while it was still draining.
                     predecessor = predecessor.or_else(|| state.leaving.take_back(&id));
                     let predecessor = predecessor.and_then(|mut old| old.take_task());
-                    match self.part(&node) {
+                    match self.test_role(&node) {
                         TestRole::Runs => node.start(predecessor, self.stop_deadline),
-                        part => node.stand(part == TestRole::Serves),
+                        role => node.stand(role == TestRole::Serves),
                     }
                     *node
                 }
                 PreparedNode::Value(planned, exports) => {
                     // A component may have had this ID before.
-                    let present = old.swap_remove(&planned.id);
-                    let health = present.as_ref().map(|node| node.health.clone());
-                    if let Some(present) = present.filter(|node| node.work.is_some()) {
-                        reloaded.stopped.push(planned.id.clone());
-                        self.leaving.spawn(present.stop(self.stop_deadline));
+                    let existing = old.swap_remove(&planned.id);
+                    let health = existing.as_ref().map(|node| node.health.clone());
+                    if let Some(existing) = existing.filter(|node| node.work.is_some()) {
+                        summary.stopped.push(planned.id.clone());
+                        self.leaving.spawn(existing.stop(self.stop_deadline));
                     }
                     let health = health.unwrap_or_else(HealthReport::new);
                     GraphNode::value(planned, exports, health)
@@ -174,14 +185,16 @@ impl Engine {
             };
             state.nodes.insert(node.planned.id.clone(), node);
         }
-        let gone = old.iter().filter(|(_, node)| node.work.is_some());
-        reloaded.stopped.extend(gone.map(|(id, _)| id.clone()));
-        let (services, tasks) = (&self.services, &self.leaving);
+
+        let removed = old.iter().filter(|(_, node)| node.work.is_some());
+        summary.stopped.extend(removed.map(|(id, _)| id.clone()));
+        let services = &self.services;
+        let tasks = &self.leaving;
         state
             .leaving
             .dismiss(old, services, tasks, self.stop_deadline);
-        self.meters.running(healths(&state.nodes));
-        reloaded
+        self.metrics.running(healths(&state.nodes));
+        summary
     }
 }
 

@@ -58,7 +58,7 @@ const REMOVED_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// have a prefix on their IDs.
 #[derive(Debug)]
 pub struct Engine {
-    rules: PlanSettings,
+    settings: PlanSettings,
     /// The prefix of its node IDs; empty for the main graph.
     prefix: Arc<str>,
     services: Services,
@@ -74,7 +74,7 @@ pub struct Engine {
     drain_timeout: Duration,
     /// How long the drain waits for a component that delivers nothing.
     stall_timeout: Option<Duration>,
-    meters: EngineMetrics,
+    metrics: EngineMetrics,
     publisher: ExportPublisher,
     published: Mutex<mpsc::UnboundedReceiver<PublishedExports>>,
     /// Set under `corten test`.
@@ -95,24 +95,28 @@ pub(super) type Nodes = IndexMap<Arc<str>, GraphNode>;
 impl Engine {
     /// Creates an engine with an empty graph.
     pub fn new(
-        vocabulary: impl Into<ComponentRegistry>,
+        registry: impl Into<ComponentRegistry>,
         stability: Stability,
         services: Services,
     ) -> Self {
-        let rules = PlanSettings {
-            vocabulary: vocabulary.into(),
+        let settings = PlanSettings {
+            registry: registry.into(),
             stability,
             library: standard_library(),
         };
-        let meters = EngineMetrics::new(services.metrics(), Arc::default());
-        Self::of(rules, meters, services)
+        let engine_metrics = EngineMetrics::new(services.metrics(), Arc::default());
+        Self::from_parts(settings, engine_metrics, services)
     }
 
-    fn of(rules: PlanSettings, meters: EngineMetrics, services: Services) -> Self {
-        let (publisher, published) = ExportPublisher::new(meters.waiting().clone());
+    fn from_parts(
+        settings: PlanSettings,
+        engine_metrics: EngineMetrics,
+        services: Services,
+    ) -> Self {
+        let (publisher, published) = ExportPublisher::new(engine_metrics.waiting().clone());
         Self {
-            rules,
-            prefix: meters.graph().clone(),
+            settings,
+            prefix: engine_metrics.graph().clone(),
             services,
             state: Mutex::default(),
             changing: Mutex::default(),
@@ -121,7 +125,7 @@ impl Engine {
             stop_deadline: STOP_DEADLINE,
             drain_timeout: Duration::ZERO,
             stall_timeout: None,
-            meters,
+            metrics: engine_metrics,
             publisher,
             published: Mutex::new(published),
             test_mode: None,
@@ -133,9 +137,10 @@ impl Engine {
     /// configuration blocks, which apply to the whole process.
     #[must_use]
     pub fn sibling(&self, prefix: &str) -> Self {
-        let (rules, services) = (self.rules.clone(), self.services.clone());
-        let beside = Self::of(rules, self.meters.of(&prefix.into()), services);
-        beside
+        let settings = self.settings.clone();
+        let services = self.services.clone();
+        let sibling = Self::from_parts(settings, self.metrics.for_graph(&prefix.into()), services);
+        sibling
             .stopping_within(self.stop_deadline)
             .draining_for(self.drain_timeout)
             .with_stall_timeout(self.stall_timeout)
@@ -144,7 +149,7 @@ impl Engine {
     /// Puts the engine in test mode.
     #[must_use]
     pub fn with_test_mode(mut self, test_mode: TestMode) -> Self {
-        self.rules.library = test_mode.library.clone();
+        self.settings.library = test_mode.library.clone();
         self.services.shared_log().disable();
         self.test_mode = Some(test_mode);
         self
@@ -178,19 +183,19 @@ impl Engine {
     /// an unset environment variable. Only the types of its exports are known then, so a
     /// configuration can be validated on a host where it does not run.
     pub fn check(
-        vocabulary: impl Into<ComponentRegistry>,
+        registry: impl Into<ComponentRegistry>,
         stability: Stability,
         library: &Library,
         files: &[SourceFile],
     ) -> Diagnostics {
-        let rules = PlanSettings {
-            vocabulary: vocabulary.into(),
+        let settings = PlanSettings {
+            registry: registry.into(),
             stability,
             library: library.clone(),
         };
-        let mut draft = GraphBuilder::new(&rules, None);
-        draft.root("", files);
-        draft.diagnostics
+        let mut builder = GraphBuilder::new(&settings, None);
+        builder.root("", files);
+        builder.diagnostics
     }
 
     /// Waits, with a timeout, until every component has started or failed. One that waits for its
@@ -205,6 +210,7 @@ impl Engine {
                 .filter_map(GraphNode::start_watch)
                 .collect()
         };
+
         let settled = watches.into_iter().map(|mut start| async move {
             // An error means that the component is gone.
             let _ = start.wait_for(|start| *start != StartState::Pending).await;
@@ -231,10 +237,11 @@ impl Engine {
     pub async fn stop(&self) {
         // Sources still write to the shared log after its block has stopped.
         let _shared_log = self.services.shared_log().get();
-        let began = Instant::now();
+        let started_at = Instant::now();
         let EngineState {
             mut nodes, leaving, ..
         } = std::mem::take(&mut *self.state.lock().await);
+
         let removed = &leaving.rejoin(&mut nodes);
         let must_flush = removed
             .iter()
@@ -243,7 +250,8 @@ impl Engine {
             self.services.shutdown().begin_drain();
         }
 
-        self.meters.running(Vec::new());
+        self.metrics.running(Vec::new());
+
         let stops = in_turn(nodes)
             .into_iter()
             .map(|(id, node, turn)| async move {
@@ -251,11 +259,12 @@ impl Engine {
                 if removed.contains(&id) {
                     self.flush_removed(&id).await;
                 }
-                self.drain(&id, began).await;
+                self.drain(&id, started_at).await;
                 node.stop(self.stop_deadline).await;
                 drop(turn);
             });
         futures::future::join_all(stops.collect::<Vec<_>>()).await;
+
         self.leaving.close();
         self.leaving.wait().await;
     }
@@ -268,21 +277,24 @@ impl Engine {
     }
 
     /// Waits until a component's queues are empty, apart from paused ones, or its drain timeout ends.
-    async fn drain(&self, component: &str, began: Instant) {
+    async fn drain(&self, component: &str, started_at: Instant) {
         let (timeout, stall_timeout) = match self.services.shutdown().timeout_of(component) {
             Some(timeout) => (timeout, None),
             None => (self.drain_timeout, self.stall_timeout),
         };
         let paused = self.services.ledger().halted();
-        let (mut least, mut progressed) = (u64::MAX, Instant::now());
-        while began.elapsed() < timeout {
+        let mut lowest_pending = u64::MAX;
+        let mut progressed_at = Instant::now();
+
+        while started_at.elapsed() < timeout {
             let queues = pending_queues(&self.services, component).into_iter();
             let running = queues.filter(|(destination, _)| paused.halt(destination).is_none());
             let pending: u64 = running.map(|(_, items)| items).sum();
-            if pending < least {
-                (least, progressed) = (pending, Instant::now());
+            if pending < lowest_pending {
+                lowest_pending = pending;
+                progressed_at = Instant::now();
             }
-            if pending == 0 || stall_timeout.is_some_and(|limit| progressed.elapsed() >= limit) {
+            if pending == 0 || stall_timeout.is_some_and(|limit| progressed_at.elapsed() >= limit) {
                 return;
             }
             sleep(DRAIN_INTERVAL).await;
@@ -296,18 +308,18 @@ impl Engine {
     }
 
     /// A node's behaviour, which differs only in test mode.
-    fn part(&self, node: &GraphNode) -> TestRole {
+    fn test_role(&self, node: &GraphNode) -> TestRole {
         let test_mode = self.test_mode.as_ref();
-        test_mode.map_or(TestRole::Runs, |it| (it.part)(&node.planned.name()))
+        test_mode.map_or(TestRole::Runs, |mode| (mode.part)(&node.planned.name()))
     }
 
     /// Redirects the input of a component that is only built ([`TestRole::Stands`]).
     #[boxed]
     pub async fn stand_in(&self, id: &str, consumer: Arc<dyn Consumer>) {
         let state = self.state.lock().await;
-        let work = state.nodes.get(id).and_then(|node| node.work.as_ref());
-        if let Some(work) = work {
-            work.port.lead_to(Some(consumer));
+        let runtime = state.nodes.get(id).and_then(|node| node.work.as_ref());
+        if let Some(runtime) = runtime {
+            runtime.port.lead_to(Some(consumer));
         }
     }
 

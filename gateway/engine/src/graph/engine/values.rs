@@ -40,7 +40,8 @@ pub struct BlockSource {
 
 impl BlockSource {
     fn new(planned: &PlannedNode) -> Self {
-        let (source, span) = (&planned.source, planned.block.span);
+        let source = &planned.source;
+        let span = planned.block.span;
         Self {
             file: source.name().to_owned(),
             line: source.line_of(span.start),
@@ -65,12 +66,15 @@ impl Engine {
         let (name, blocks) = path.split_last()?;
         let mut body = &planned.block.body;
         for name in blocks {
-            let mut inside = body.blocks();
-            body = &inside.find(|block| block.name.dotted() == **name)?.body;
+            let mut children = body.blocks();
+            body = &children.find(|block| block.name.dotted() == **name)?.body;
         }
-        let argument = body.attributes().find(|it| it.name.text == **name)?;
+
+        let argument = body
+            .attributes()
+            .find(|attribute| attribute.name.text == **name)?;
         let scope = scope(&state.nodes, &planned.variables, &planned.references);
-        let evaluator = Evaluator::new(&planned.source, &scope, &self.rules.library);
+        let evaluator = Evaluator::new(&planned.source, &scope, &self.settings.library);
         evaluator.evaluate(&argument.value).ok()
     }
 
@@ -87,9 +91,9 @@ impl Engine {
     pub async fn sibling_blocks(&self, id: &str) -> Vec<BlockSource> {
         let state = self.state.lock().await;
         let nodes = state.nodes.values().map(|node| &node.planned);
-        let beside =
+        let siblings =
             nodes.filter(|planned| *planned.id != *id && parent(&planned.id) == parent(id));
-        beside.map(BlockSource::new).collect()
+        siblings.map(BlockSource::new).collect()
     }
 
     /// Resolves a prefix of `names` in a component's scope, and returns its value and length. It
@@ -98,17 +102,18 @@ impl Engine {
     pub async fn resolve(&self, id: &str, names: &[&str]) -> Option<(Value, usize)> {
         let state = self.state.lock().await;
         let planned = &state.nodes.get(id)?.planned;
-        let known = scope(&state.nodes, &planned.variables, &planned.references);
-        if let Some(found) = known.resolve(names) {
-            return Some(found);
+        let node_scope = scope(&state.nodes, &planned.variables, &planned.references);
+        if let Some(resolved) = node_scope.resolve(names) {
+            return Some(resolved);
         }
+
         (1..=names.len()).find_map(|count| {
             let name = names[..count].join(".");
-            let beside = match parent(id) {
+            let sibling_id = match parent(id) {
                 "" => name,
                 module => format!("{module}/{name}"),
             };
-            let node = state.nodes.get(beside.as_str())?;
+            let node = state.nodes.get(sibling_id.as_str())?;
             Some((node.exports.clone(), count))
         })
     }
@@ -131,10 +136,11 @@ impl Engine {
             .nodes
             .values()
             .filter_map(|node| Some((node, node.work.as_ref()?)));
-        let values = running.map(|(node, work)| {
+
+        let values = running.map(|(node, runtime)| {
             let planned = &node.planned;
             let scope = scope(&state.nodes, &planned.variables, &planned.references);
-            let evaluator = Evaluator::new(&planned.source, &scope, &self.rules.library);
+            let evaluator = Evaluator::new(&planned.source, &scope, &self.settings.library);
             let mut statements = planned.block.body.statements.iter();
             ComponentValues {
                 id: planned.id.clone(),
@@ -147,7 +153,7 @@ impl Engine {
                     _ => None,
                 }),
                 exports: node.exports.clone(),
-                info: work.instance.debug_info(),
+                info: runtime.instance.debug_info(),
             }
         });
         values.collect()

@@ -101,25 +101,27 @@ impl Engine {
     #[boxed]
     pub async fn view(&self) -> Vec<NodeView> {
         let state = self.state.lock().await;
-        let shown = state.nodes.values().filter_map(|node| {
+        let visible = state.nodes.values().filter_map(|node| {
             let kind = kind(node)?;
             Some((node, kind))
         });
-        let shown: Vec<(&GraphNode, NodeKind)> = shown.collect();
-        let ids: BTreeSet<&str> = shown.iter().map(|(node, _)| &*node.planned.id).collect();
-        let mut users: HashMap<&str, Vec<String>> = HashMap::new();
-        let beside =
+        let visible: Vec<(&GraphNode, NodeKind)> = visible.collect();
+        let ids: BTreeSet<&str> = visible.iter().map(|(node, _)| &*node.planned.id).collect();
+
+        let mut referrers: HashMap<&str, Vec<String>> = HashMap::new();
+        let is_sibling =
             |node: &GraphNode, id: &str| parent(id) == parent(&node.planned.id) && ids.contains(id);
-        for (node, _) in &shown {
+        for (node, _) in &visible {
             for reference in &node.planned.references {
-                if beside(node, &reference.id) {
-                    let user = local(&node.planned.id).to_owned();
-                    users.entry(&reference.id).or_default().push(user);
+                if is_sibling(node, &reference.id) {
+                    let referrer = local(&node.planned.id).to_owned();
+                    referrers.entry(&reference.id).or_default().push(referrer);
                 }
             }
         }
-        let mut edges = edges(&shown);
-        let spaces: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
+
+        let mut edges = edges(&visible);
+        let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
         let view = |(node, kind): &(&GraphNode, NodeKind)| NodeView {
             id: node.planned.id.clone(),
             kind: *kind,
@@ -129,29 +131,30 @@ impl Engine {
                 .planned
                 .references
                 .iter()
-                .filter(|reference| beside(node, &reference.id))
+                .filter(|reference| is_sibling(node, &reference.id))
                 .map(|reference| local(&reference.id).to_owned())
                 .collect(),
-            referenced_by: users.remove(&*node.planned.id).unwrap_or_default(),
+            referenced_by: referrers.remove(&*node.planned.id).unwrap_or_default(),
             sends_to: edges.remove(&*node.planned.id).unwrap_or_default(),
             can_be_watched: node
                 .work
                 .as_ref()
-                .is_some_and(|work| work.port.live().is_some()),
+                .is_some_and(|runtime| runtime.port.live().is_some()),
             hands_on: node
                 .work
                 .as_ref()
-                .is_some_and(|work| work.port.has_outputs()),
+                .is_some_and(|runtime| runtime.port.has_outputs()),
             taken: node
                 .work
                 .as_ref()
-                .map(|work| work.port.taken_items())
+                .map(|runtime| runtime.port.taken_items())
                 .unwrap_or_default(),
-            modules: modules(node, &spaces),
+            modules: modules(node, &module_ids),
             health: node.health.get(),
             since: node.health.since(),
         };
-        let mut views: Vec<NodeView> = shown.iter().map(view).collect();
+
+        let mut views: Vec<NodeView> = visible.iter().map(view).collect();
         views.sort_by(|a, b| a.id.cmp(&b.id));
         views
     }
@@ -159,39 +162,42 @@ impl Engine {
 
 /// The data flow edges by source ID. Data flows to a referenced receiver, and from any other
 /// referenced value, such as a list of targets.
-fn edges<'a>(shown: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
-    let nodes: HashMap<&str, &'a GraphNode> = shown
+fn edges<'a>(visible: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
+    let nodes: HashMap<&str, &'a GraphNode> = visible
         .iter()
         .map(|(node, _)| (&*node.planned.id, *node))
         .collect();
     let mut edges: HashMap<&'a str, Vec<String>> = HashMap::new();
-    for (node, _) in shown {
-        let user = &node.planned;
-        for path in syntax::references(&user.block.body) {
+
+    for (node, _) in visible {
+        let referrer = &node.planned;
+        for path in syntax::references(&referrer.block.body) {
             let path = path.dotted();
-            let found = user.references.iter().find_map(|reference| {
+            let matched = referrer.references.iter().find_map(|reference| {
                 let export = path.strip_prefix(&*reference.name)?.strip_prefix('.')?;
                 Some((reference, export))
             });
-            let Some((reference, export)) = found else {
+            let Some((reference, export)) = matched else {
                 continue;
             };
-            let is_beside = parent(&reference.id) == parent(&user.id);
-            let Some(target) = nodes.get(&*reference.id).filter(|_| is_beside) else {
+
+            let is_sibling = parent(&reference.id) == parent(&referrer.id);
+            let Some(target) = nodes.get(&*reference.id).filter(|_| is_sibling) else {
                 continue;
             };
             let Some(takes_data) = takes_data(target, export) else {
                 continue;
             };
+
             let (from, to) = if takes_data {
-                (user, &target.planned)
+                (referrer, &target.planned)
             } else {
-                (&target.planned, user)
+                (&target.planned, referrer)
             };
             let to = local(&to.id).to_owned();
-            let known = edges.entry(&from.id).or_default();
-            if !known.contains(&to) {
-                known.push(to);
+            let destinations = edges.entry(&from.id).or_default();
+            if !destinations.contains(&to) {
+                destinations.push(to);
             }
         }
     }
@@ -204,6 +210,7 @@ fn takes_data(node: &GraphNode, export: &str) -> Option<bool> {
         let field = (definition.exports)().field(export)?;
         return Some(SINKS.contains(&field.type_name.as_str()));
     }
+
     // A custom component has no schema, only its current exports.
     let name = export.split('.').next().unwrap_or_default();
     let exports = node.exports.as_object()?;
@@ -233,15 +240,15 @@ pub(super) fn kind(node: &GraphNode) -> Option<NodeKind> {
 }
 
 /// The IDs of the modules in a node: one for a custom component, and one per item for a `foreach`.
-fn modules(node: &GraphNode, spaces: &BTreeSet<&str>) -> Vec<Arc<str>> {
+fn modules(node: &GraphNode, module_ids: &BTreeSet<&str>) -> Vec<Arc<str>> {
     let id = &node.planned.id;
     match node.planned.kind {
         BlockKind::Instance(_) => vec![id.clone()],
-        BlockKind::Foreach => spaces
+        BlockKind::Foreach => module_ids
             .range::<&str, _>(&**id..)
-            .take_while(|space| space.starts_with(&**id))
-            .filter(|space| parent(space) == &**id)
-            .map(|space| (*space).into())
+            .take_while(|module_id| module_id.starts_with(&**id))
+            .filter(|module_id| parent(module_id) == &**id)
+            .map(|module_id| (*module_id).into())
             .collect(),
         _ => Vec::new(),
     }

@@ -33,16 +33,16 @@ pub(in crate::graph) enum CatalogueLookup<'a> {
 impl<'a> CustomComponentCatalogue<'a> {
     /// Creates the catalogue of a scope.
     pub(in crate::graph) fn new(
-        space: &ModuleScope<'a>,
+        module_scope: &ModuleScope<'a>,
         declares: HashMap<String, Arc<DeclareBlock>>,
         namespaces: impl IntoIterator<Item = String>,
     ) -> Self {
         Self {
-            outer: space.catalogue,
+            outer: module_scope.catalogue,
             declares,
             imports: namespaces.into_iter().map(|name| (name, None)).collect(),
-            variables: space.variables.clone(),
-            depth: space.imports,
+            variables: module_scope.variables.clone(),
+            depth: module_scope.imports,
         }
     }
 
@@ -87,8 +87,10 @@ impl<'a> CustomComponentCatalogue<'a> {
             }
             _ => ("", name.dotted()),
         };
-        let (mut at, mut seen) = (Some(self), Vec::new());
-        while let Some(catalogue) = at {
+
+        let mut current = Some(self);
+        let mut declared_names = Vec::new();
+        while let Some(catalogue) = current {
             let home = match namespace {
                 "" => Some(catalogue),
                 namespace => match catalogue.imports.get(namespace) {
@@ -101,11 +103,12 @@ impl<'a> CustomComponentCatalogue<'a> {
                 if let Some(declare) = home.declares.get(&component) {
                     return CatalogueLookup::Declare(declare, home);
                 }
-                seen.extend(home.declares.keys().cloned());
+                declared_names.extend(home.declares.keys().cloned());
             }
-            at = catalogue.outer;
+            current = catalogue.outer;
         }
-        seen.sort();
-        CatalogueLookup::Missing(seen)
+
+        declared_names.sort();
+        CatalogueLookup::Missing(declared_names)
     }
 }

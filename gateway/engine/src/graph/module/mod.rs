@@ -47,19 +47,19 @@ pub(super) struct InstanceArguments {
 
 impl DeclareBlock {
     /// Reads a `declare` block.
-    pub(super) fn new(at: &LocatedBlock, diagnostics: &mut Diagnostics) -> Self {
-        let body = at.block.body.clone();
+    pub(super) fn new(located: &LocatedBlock, diagnostics: &mut Diagnostics) -> Self {
+        let body = located.block.body.clone();
         Self {
-            block: at.block.clone(),
-            blocks: blocks(&at.source, body, diagnostics),
+            block: located.block.clone(),
+            blocks: blocks(&located.source, body, diagnostics),
             used: AtomicBool::new(false),
         }
     }
 
     /// The labels of its `argument` or `export` blocks.
     pub(super) fn labels<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let named = move |at: &&LocatedBlock| at.block.name.dotted() == name;
-        let label = |at: &'a LocatedBlock| Some(at.block.label.as_ref()?.text.as_str());
+        let named = move |located: &&LocatedBlock| located.block.name.dotted() == name;
+        let label = |located: &'a LocatedBlock| Some(located.block.label.as_ref()?.text.as_str());
         self.blocks.iter().filter(named).filter_map(label)
     }
 

@@ -55,11 +55,11 @@ pub(in crate::graph) struct ModuleScope<'a> {
 }
 
 /// Builds a node ID from a scope ID and a local name.
-pub(in crate::graph) fn join(space: &str, local: &str) -> Arc<str> {
-    if space.is_empty() {
+pub(in crate::graph) fn join(module_id: &str, local: &str) -> Arc<str> {
+    if module_id.is_empty() {
         local.into()
     } else {
-        format!("{space}/{local}").into()
+        format!("{module_id}/{local}").into()
     }
 }
 
@@ -70,5 +70,5 @@ pub(in crate::graph) fn local(id: &str) -> &str {
 
 /// The ID of a node's scope.
 pub(in crate::graph) fn parent(id: &str) -> &str {
-    id.rsplit_once('/').map_or("", |(space, _)| space)
+    id.rsplit_once('/').map_or("", |(module_id, _)| module_id)
 }

@@ -18,108 +18,116 @@ const FOREACH_STABILITY: Stability = Stability::Experimental;
 
 /// Builds a scope's catalogue, and marks the blocks that are declarations.
 pub(super) fn catalogue<'a>(
-    space: &ModuleScope<'a>,
+    module_scope: &ModuleScope<'a>,
     blocks: &[LocatedBlock],
-    rules: &PlanSettings,
+    settings: &PlanSettings,
     diagnostics: &mut Diagnostics,
 ) -> (Vec<bool>, CustomComponentCatalogue<'a>) {
     let mut declares = HashMap::new();
     let mut namespaces: HashMap<String, &LocatedBlock> = HashMap::new();
-    let mut found = Vec::with_capacity(blocks.len());
-    for at in blocks {
-        let name = at.block.name.dotted();
-        let label = at.block.label.as_ref().map(|label| label.text.clone());
+    let mut is_declaration = Vec::with_capacity(blocks.len());
+
+    for located in blocks {
+        let name = located.block.name.dotted();
+        let label = located.block.label.as_ref().map(|label| label.text.clone());
         let mut declared = false;
         if let Some(label) = label {
             if name == "declare" && label != "declare" {
-                let declare = Arc::new(DeclareBlock::new(at, diagnostics));
+                let declare = Arc::new(DeclareBlock::new(located, diagnostics));
                 // A duplicate is reported elsewhere.
                 declares.entry(label).or_insert(declare);
                 declared = true;
-            } else if is_import(&name, rules) {
+            } else if is_import(&name, settings) {
                 match namespaces.get(&label) {
                     // A duplicate block is reported elsewhere.
                     Some(first) if first.block.name.dotted() != name => {
                         let line = first.source.line_of(first.block.span.start);
                         let message = format!("namespace {label:?} is already imported");
                         let note = format!("note: at {}:{line}", first.source.name());
-                        let error = Diagnostic::error(&at.source, at.block.header(), message);
+                        let error =
+                            Diagnostic::error(&located.source, located.block.header(), message);
                         diagnostics.push(error.with_note(note));
                     }
-                    _ => drop(namespaces.insert(label, at)),
+                    _ => drop(namespaces.insert(label, located)),
                 }
             }
         }
-        found.push(declared);
+        is_declaration.push(declared);
     }
-    let catalogue = CustomComponentCatalogue::new(space, declares, namespaces.into_keys());
-    (found, catalogue)
+
+    let catalogue = CustomComponentCatalogue::new(module_scope, declares, namespaces.into_keys());
+    (is_declaration, catalogue)
 }
 
 /// Whether a block is an import, including one that only Alloy supports, whose content is then
 /// unknown.
-fn is_import(name: &str, rules: &PlanSettings) -> bool {
-    match definition(name, rules) {
+fn is_import(name: &str, settings: &PlanSettings) -> bool {
+    match definition(name, settings) {
         Some(definition) => definition.is_import(),
-        None => name.starts_with("import.") && rules.vocabulary.known(name).is_some(),
+        None => name.starts_with("import.") && settings.registry.known(name).is_some(),
     }
 }
 
-fn definition(name: &str, rules: &PlanSettings) -> Option<&'static Definition> {
-    rules.vocabulary.definition(name)
+fn definition(name: &str, settings: &PlanSettings) -> Option<&'static Definition> {
+    settings.registry.definition(name)
 }
 
 /// Determines a block's kind.
 pub(super) fn kind(
-    space: &ModuleScope<'_>,
+    module_scope: &ModuleScope<'_>,
     catalogue: &CustomComponentCatalogue<'_>,
-    at: &LocatedBlock,
-    rules: &PlanSettings,
+    located: &LocatedBlock,
+    settings: &PlanSettings,
 ) -> Result<BlockKind, Diagnostic> {
-    let block = &at.block;
+    let block = &located.block;
     let name = block.name.dotted();
-    let refuse = |message: String| Err(Diagnostic::error(&at.source, block.header(), message));
+    let refuse = |message: String| Err(Diagnostic::error(&located.source, block.header(), message));
     let unlabelled = || refuse(format!("{name} block must have a label"));
-    let definition = definition(&name, rules);
+    let definition = definition(&name, settings);
     let is_import = definition.is_some_and(Definition::is_import);
-    if let ScopeKind::Imported { remote } = space.kind {
+
+    if let ScopeKind::Imported { remote } = module_scope.kind {
         if !is_import && name != "declare" {
             return refuse(format!(
                 "only declare and import blocks are allowed at the top level of a module, not {name}"
             ));
         }
         if remote && name == "import.file" {
-            let why = "import.file cannot be used in a module that comes from a web server";
-            return refuse(why.to_owned());
+            let reason = "import.file cannot be used in a module that comes from a web server";
+            return refuse(reason.to_owned());
         }
     }
+
     match name.as_str() {
         "declare" if block.label.is_none() => return unlabelled(),
         "declare" => return refuse("a custom component cannot be named declare".to_owned()),
-        "argument" | "export" if space.kind != ScopeKind::Custom => {
+        "argument" | "export" if module_scope.kind != ScopeKind::Custom => {
             return refuse(format!(
                 "{name} blocks are only allowed inside a declare block"
             ));
         }
         "argument" | "export" | "foreach" if block.label.is_none() => return unlabelled(),
-        "argument" => return Ok(BlockKind::Argument(space.given.clone())),
+        "argument" => return Ok(BlockKind::Argument(module_scope.given.clone())),
         "export" => return Ok(BlockKind::Export),
         "foreach" => {
-            allow("block", &name, FOREACH_STABILITY, at, rules)?;
+            check_stability("block", &name, FOREACH_STABILITY, located, settings)?;
             return Ok(BlockKind::Foreach);
         }
         _ => {}
     }
+
     let is_block = definition.is_some_and(|definition| definition.label == LabelRequirement::None);
     if !is_block && !is_import && catalogue.has(&block.name.parts[0].text) {
-        return custom(catalogue, at);
+        return identify_custom(catalogue, located);
     }
+
     let Some(definition) = definition else {
-        let (message, note) = rules.vocabulary.explain(&name);
-        let error = Diagnostic::error(&at.source, block.header(), message);
+        let (message, note) = settings.registry.explain(&name);
+        let error = Diagnostic::error(&located.source, block.header(), message);
         return Err(note.into_iter().fold(error, Diagnostic::with_note));
     };
-    allow("component", &name, definition.stability, at, rules)?;
+    check_stability("component", &name, definition.stability, located, settings)?;
+
     match (&block.label, definition.label) {
         (None, LabelRequirement::Required) if is_import => unlabelled(),
         (None, LabelRequirement::Required) => {
@@ -128,13 +136,13 @@ pub(super) fn kind(
         (Some(_), LabelRequirement::None) => {
             refuse(format!("block {name:?} does not take a label"))
         }
-        (None, LabelRequirement::None) if space.kind != ScopeKind::Root => {
-            let place = match space.kind {
+        (None, LabelRequirement::None) if module_scope.kind != ScopeKind::Root => {
+            let container = match module_scope.kind {
                 ScopeKind::Template => "a foreach",
                 ScopeKind::Isolated => "a remote configuration",
                 _ => "a module",
             };
-            refuse(format!("block {name:?} is not allowed in {place}"))
+            refuse(format!("block {name:?} is not allowed in {container}"))
         }
         _ if is_import => Ok(BlockKind::Import(definition)),
         _ => Ok(BlockKind::Component(definition)),
@@ -142,57 +150,61 @@ pub(super) fn kind(
 }
 
 /// An instance of a custom component.
-fn custom(
+fn identify_custom(
     catalogue: &CustomComponentCatalogue<'_>,
-    at: &LocatedBlock,
+    located: &LocatedBlock,
 ) -> Result<BlockKind, Diagnostic> {
-    let (block, name) = (&at.block, at.block.name.dotted());
+    let block = &located.block;
+    let name = located.block.name.dotted();
     if block.label.is_none() {
         let message = format!("component {name:?} must have a label");
-        return Err(Diagnostic::error(&at.source, block.header(), message));
+        return Err(Diagnostic::error(&located.source, block.header(), message));
     }
     // Imported components are known only after the import is evaluated, and are checked then.
     if block.name.parts.len() == 1
-        && let CatalogueLookup::Missing(known) = catalogue.find(&block.name)
+        && let CatalogueLookup::Missing(declared_names) = catalogue.find(&block.name)
     {
-        return Err(undefined(at, &known));
+        return Err(undefined(located, &declared_names));
     }
     Ok(BlockKind::Instance(Vec::new()))
 }
 
 /// The error for an undeclared custom component.
-pub(in crate::graph) fn undefined(at: &LocatedBlock, known: &[String]) -> Diagnostic {
-    let name = at.block.name.dotted();
+pub(in crate::graph) fn undefined(located: &LocatedBlock, declared_names: &[String]) -> Diagnostic {
+    let name = located.block.name.dotted();
     let message = format!("cannot find the definition of component name {name:?}");
-    let error = Diagnostic::error(&at.source, at.block.header(), message);
+    let error = Diagnostic::error(&located.source, located.block.header(), message);
+
     let (namespace, component) = match name.split_once('.') {
         Some((namespace, component)) => (format!("module {namespace:?}"), component),
         None => ("this configuration".to_owned(), name.as_str()),
     };
-    let note = did_you_mean(component, known.iter().map(String::as_str));
-    let note = note.unwrap_or_else(|| match known {
+    let note = did_you_mean(component, declared_names.iter().map(String::as_str));
+    let note = note.unwrap_or_else(|| match declared_names {
         [] => format!("note: {namespace} declares nothing"),
-        known => format!("note: {namespace} declares {}", known.join(", ")),
+        declared_names => format!("note: {namespace} declares {}", declared_names.join(", ")),
     });
     error.with_note(note)
 }
 
 /// Checks a stability level against `--stability.level`.
-fn allow(
-    what: &str,
+fn check_stability(
+    noun: &str,
     name: &str,
     stability: Stability,
-    at: &LocatedBlock,
-    rules: &PlanSettings,
+    located: &LocatedBlock,
+    settings: &PlanSettings,
 ) -> Result<(), Diagnostic> {
-    if stability >= rules.stability {
+    if stability >= settings.stability {
         return Ok(());
     }
-    let (is, allowed) = (stability.as_str(), rules.stability.as_str());
+
+    let level = stability.as_str();
+    let allowed = settings.stability.as_str();
     let message = format!(
-        "{what} {name:?} is at stability level {is:?}, which is below the minimum allowed \
+        "{noun} {name:?} is at stability level {level:?}, which is below the minimum allowed \
          stability level {allowed:?}"
     );
-    let error = Diagnostic::error(&at.source, at.block.header(), message);
-    Err(error.with_note(format!("use --stability.level={is} to enable it")))
+    let error = Diagnostic::error(&located.source, located.block.header(), message);
+    Err(error.with_note(format!("use --stability.level={level} to enable it")))
 }

@@ -22,7 +22,7 @@ use super::{
 /// Settings shared by all configurations of a process.
 #[derive(Clone, Debug)]
 pub(super) struct PlanSettings {
-    pub(super) vocabulary: ComponentRegistry,
+    pub(super) registry: ComponentRegistry,
     pub(super) stability: Stability,
     pub(super) library: Library,
 }
@@ -115,36 +115,38 @@ impl PlannedNode {
 impl<'a> ScopePlan<'a> {
     /// Plans the blocks of a scope.
     pub(super) fn new(
-        space: &ModuleScope<'a>,
+        module_scope: &ModuleScope<'a>,
         blocks: &[LocatedBlock],
-        rules: &PlanSettings,
+        settings: &PlanSettings,
         diagnostics: &mut Diagnostics,
     ) -> Self {
-        let (declares, catalogue) = identify::catalogue(space, blocks, rules, diagnostics);
+        let (declares, catalogue) =
+            identify::catalogue(module_scope, blocks, settings, diagnostics);
         let mut nodes = Vec::with_capacity(blocks.len());
-        for (at, declares) in blocks.iter().zip(declares) {
+        for (located, declares) in blocks.iter().zip(declares) {
             let kind = if declares {
                 Ok(BlockKind::Declare)
             } else {
-                identify::kind(space, &catalogue, at, rules)
+                identify::kind(module_scope, &catalogue, located, settings)
             };
             let kind = kind.unwrap_or_else(|refusal| {
                 diagnostics.push(refusal);
                 BlockKind::Unusable
             });
             nodes.push(PlannedNode {
-                id: join(&space.id, &at.block.id()),
+                id: join(&module_scope.id, &located.block.id()),
                 kind,
-                source: at.source.clone(),
-                block: at.block.clone(),
-                variables: space.variables.clone(),
+                source: located.source.clone(),
+                block: located.block.clone(),
+                variables: module_scope.variables.clone(),
                 references: Vec::new(),
-                measured: space.measured,
+                measured: module_scope.measured,
             });
         }
+
         report_duplicates(&mut nodes, diagnostics);
-        let names = resolve::names(space, &nodes);
-        let needs = resolve::references(&mut nodes, &names, &rules.library, diagnostics);
+        let names = resolve::names(module_scope, &nodes);
+        let needs = resolve::references(&mut nodes, &names, &settings.library, diagnostics);
         let nodes = in_dependency_order(nodes, &needs, diagnostics);
         Self {
             nodes,
@@ -157,9 +159,9 @@ impl<'a> ScopePlan<'a> {
 fn report_duplicates(nodes: &mut Vec<PlannedNode>, diagnostics: &mut Diagnostics) {
     let mut seen = HashMap::new();
     nodes.retain(|node| {
-        let here = node.source.position(node.block.span.start);
-        let here = format!("{}:{}", node.source.name(), here.line);
-        match seen.insert(node.id.clone(), here) {
+        let location = node.source.position(node.block.span.start);
+        let location = format!("{}:{}", node.source.name(), location.line);
+        match seen.insert(node.id.clone(), location) {
             None => true,
             Some(first) => {
                 let id = node.block.id();
@@ -176,19 +178,20 @@ fn in_dependency_order(
     needs: &[Vec<usize>],
     diagnostics: &mut Diagnostics,
 ) -> Vec<PlannedNode> {
-    let found = order::TopologicalOrder::of(needs);
-    for cycle in &found.cycles {
-        let names: Vec<String> = cycle.iter().map(|at| nodes[*at].block.id()).collect();
+    let sorted = order::TopologicalOrder::new(needs);
+    for cycle in &sorted.cycles {
+        let names: Vec<String> = cycle.iter().map(|index| nodes[*index].block.id()).collect();
         let message = match names.as_slice() {
             [only] => format!("cannot reference self: {only}"),
             several => format!("cycle: {}, {}", several.join(", "), several[0]),
         };
         diagnostics.push(nodes[cycle[0]].error(message));
     }
+
     let mut slots: Vec<Option<PlannedNode>> = nodes.into_iter().map(Some).collect();
-    found
+    sorted
         .order
         .into_iter()
-        .filter_map(|at| slots[at].take())
+        .filter_map(|index| slots[index].take())
         .collect()
 }

@@ -11,16 +11,16 @@ pub(super) struct TopologicalOrder {
 
 impl TopologicalOrder {
     /// Sorts nodes, given the dependencies of each.
-    pub(super) fn of(targets: &[Vec<usize>]) -> Self {
+    pub(super) fn new(targets: &[Vec<usize>]) -> Self {
         let mut search = DepthFirstSearch {
             targets,
             state: vec![VisitState::New; targets.len()],
-            found: Self::default(),
+            result: Self::default(),
         };
         for start in 0..targets.len() {
             search.visit(start);
         }
-        search.found
+        search.result
     }
 }
 
@@ -35,7 +35,7 @@ enum VisitState {
 struct DepthFirstSearch<'a> {
     targets: &'a [Vec<usize>],
     state: Vec<VisitState>,
-    found: TopologicalOrder,
+    result: TopologicalOrder,
 }
 
 impl DepthFirstSearch<'_> {
@@ -43,16 +43,18 @@ impl DepthFirstSearch<'_> {
         if self.state[start] != VisitState::New {
             return;
         }
+
         let mut path = vec![(start, 0)];
         self.state[start] = VisitState::Open;
-        while let Some((at, next)) = path.last_mut() {
-            let Some(&target) = self.targets[*at].get(*next) else {
-                self.state[*at] = VisitState::Done;
-                self.found.order.push(*at);
+        while let Some((current, next)) = path.last_mut() {
+            let Some(&target) = self.targets[*current].get(*next) else {
+                self.state[*current] = VisitState::Done;
+                self.result.order.push(*current);
                 path.pop();
                 continue;
             };
             *next += 1;
+
             match self.state[target] {
                 VisitState::Done => {}
                 VisitState::New => {
@@ -65,7 +67,7 @@ impl DepthFirstSearch<'_> {
                         .position(|(node, _)| *node == target)
                         .unwrap_or(0);
                     let cycle = path[from..].iter().map(|(node, _)| *node).collect();
-                    self.found.cycles.push(cycle);
+                    self.result.cycles.push(cycle);
                 }
             }
         }

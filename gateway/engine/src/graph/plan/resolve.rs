@@ -19,11 +19,12 @@ const SCOPED: &[&str] = &["declare", "foreach"];
 const TEMPLATE: &str = "template";
 
 /// The nodes visible in a scope: its own and, in a template, those of the enclosing scope.
-pub(super) fn names(space: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
-    let mut names = match (space.kind, space.outer) {
+pub(super) fn names(module_scope: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
+    let mut names = match (module_scope.kind, module_scope.outer) {
         (ScopeKind::Template, Some(outer)) => outer.clone(),
         _ => Names::default(),
     };
+
     let nameable = |node: &&PlannedNode| {
         matches!(
             node.kind,
@@ -46,35 +47,43 @@ pub(super) fn references(
     library: &Library,
     diagnostics: &mut Diagnostics,
 ) -> Vec<Vec<usize>> {
-    let custom = DeclarationIndex::of(nodes);
-    let places: HashMap<Arc<str>, usize> = nodes
+    let declarations = DeclarationIndex::new(nodes);
+    let indexes: HashMap<Arc<str>, usize> = nodes
         .iter()
         .enumerate()
-        .map(|(at, node)| (node.id.clone(), at))
+        .map(|(index, node)| (node.id.clone(), index))
         .collect();
+
     let mut needs = Vec::with_capacity(nodes.len());
     for node in nodes {
         let mut needed = Vec::new();
         match &node.kind {
             // Its body is planned per instance; only cycles are detected here.
-            BlockKind::Declare => custom.in_body(&node.block.body, &mut needed),
+            BlockKind::Declare => declarations.in_body(&node.block.body, &mut needed),
             // Its unresolved references are still reported.
             BlockKind::Unusable if SCOPED.contains(&node.name().as_str()) => {}
-            BlockKind::Unusable => {
-                drop(resolve(node, &node.block.body, names, library, diagnostics))
-            }
+            BlockKind::Unusable => drop(resolve_body(
+                node,
+                &node.block.body,
+                names,
+                library,
+                diagnostics,
+            )),
             BlockKind::Foreach => {
-                custom.in_body(&node.block.body, &mut needed);
-                node.references = foreach(node, names, library, diagnostics);
+                declarations.in_body(&node.block.body, &mut needed);
+                node.references = resolve_foreach(node, names, library, diagnostics);
             }
             BlockKind::Instance(_) => {
-                needed.extend(custom.place(&node.block));
-                node.references = resolve(node, &node.block.body, names, library, diagnostics);
+                needed.extend(declarations.index_of(&node.block));
+                node.references = resolve_body(node, &node.block.body, names, library, diagnostics);
             }
-            _ => node.references = resolve(node, &node.block.body, names, library, diagnostics),
+            _ => {
+                node.references = resolve_body(node, &node.block.body, names, library, diagnostics)
+            }
         }
+
         let referred = node.references.iter();
-        needed.extend(referred.filter_map(|reference| places.get(&reference.id).copied()));
+        needed.extend(referred.filter_map(|reference| indexes.get(&reference.id).copied()));
         needs.push(needed);
     }
     needs
@@ -82,28 +91,28 @@ pub(super) fn references(
 
 /// Resolves each dotted name to its shortest prefix that is a node. An unresolved name is reported
 /// and retained with an unknown value, so that evaluation reports no second error.
-fn resolve(
+fn resolve_body(
     node: &PlannedNode,
     body: &Body,
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
 ) -> Vec<NodeReference> {
-    let (mut found, lost) = find(node, body, names, library, diagnostics);
-    found.extend(lost);
-    found
+    let (mut resolved, unresolved) = find_references(node, body, names, library, diagnostics);
+    resolved.extend(unresolved);
+    resolved
 }
 
 /// Returns the resolved and the unresolved references of a body.
-fn find(
+fn find_references(
     node: &PlannedNode,
     body: &Body,
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
 ) -> (Vec<NodeReference>, Vec<NodeReference>) {
-    let mut found: Vec<NodeReference> = Vec::new();
-    let mut lost = Vec::new();
+    let mut resolved: Vec<NodeReference> = Vec::new();
+    let mut unresolved = Vec::new();
     for reference in syntax::references(body) {
         let mut prefix = String::new();
         let target = reference.parts.iter().find_map(|part| {
@@ -113,10 +122,11 @@ fn find(
             prefix.push_str(&part.text);
             names.get_key_value(prefix.as_str())
         });
+
         let first = &reference.parts[0].text;
         match target {
-            Some((name, _)) if found.iter().any(|known| known.name == *name) => {}
-            Some((name, id)) => found.push(NodeReference {
+            Some((name, _)) if resolved.iter().any(|other| other.name == *name) => {}
+            Some((name, id)) => resolved.push(NodeReference {
                 name: name.clone(),
                 id: id.clone(),
             }),
@@ -128,44 +138,46 @@ fn find(
                 diagnostics.push(note.into_iter().fold(error, Diagnostic::with_note));
                 let name: Arc<str> = prefix.into();
                 let id = name.clone();
-                lost.push(NodeReference { name, id });
+                unresolved.push(NodeReference { name, id });
             }
         }
     }
-    (found, lost)
+    (resolved, unresolved)
 }
 
 /// The references of a `foreach` and its template. Names that are local to the template are
 /// resolved when it is planned.
-fn foreach(
+fn resolve_foreach(
     node: &PlannedNode,
     names: &Names,
     library: &Library,
     diagnostics: &mut Diagnostics,
 ) -> Vec<NodeReference> {
-    let (own, template) = split_template(&node.block);
-    let mut found = resolve(node, &own, names, library, diagnostics);
+    let (arguments, template) = split_template(&node.block);
+    let mut resolved = resolve_body(node, &arguments, names, library, diagnostics);
     for body in template.iter().map(|block| &block.body) {
-        let (inside, _) = find(node, body, names, library, &mut Diagnostics::default());
-        for reference in inside {
-            if !found.contains(&reference) {
-                found.push(reference);
+        let (template_references, _) =
+            find_references(node, body, names, library, &mut Diagnostics::default());
+        for reference in template_references {
+            if !resolved.contains(&reference) {
+                resolved.push(reference);
             }
         }
     }
-    found
+    resolved
 }
 
 /// Splits a `foreach` into its attributes and its templates, of which there should be one.
 pub(in crate::graph) fn split_template(block: &Block) -> (Body, Vec<&Block>) {
     let templates = block.body.blocks();
     let templates = templates.filter(|block| block.name.dotted() == TEMPLATE);
-    let mut own = block.body.clone();
-    own.statements.retain(|statement| match statement {
+
+    let mut arguments = block.body.clone();
+    arguments.statements.retain(|statement| match statement {
         syntax::ast::Statement::Block(block) => block.name.dotted() != TEMPLATE,
         syntax::ast::Statement::Attribute(_) => true,
     });
-    (own, templates.collect())
+    (arguments, templates.collect())
 }
 
 /// The indices of a scope's declarations and imports.
@@ -175,12 +187,13 @@ struct DeclarationIndex {
 }
 
 impl DeclarationIndex {
-    fn of(nodes: &[PlannedNode]) -> Self {
-        let (mut declares, mut imports) = (HashMap::new(), HashMap::new());
-        for (at, node) in nodes.iter().enumerate() {
+    fn new(nodes: &[PlannedNode]) -> Self {
+        let mut declares = HashMap::new();
+        let mut imports = HashMap::new();
+        for (index, node) in nodes.iter().enumerate() {
             match node.kind {
-                BlockKind::Declare => drop(declares.insert(node.label().to_owned(), at)),
-                BlockKind::Import(_) => drop(imports.insert(node.label().to_owned(), at)),
+                BlockKind::Declare => drop(declares.insert(node.label().to_owned(), index)),
+                BlockKind::Import(_) => drop(imports.insert(node.label().to_owned(), index)),
                 _ => {}
             }
         }
@@ -188,7 +201,7 @@ impl DeclarationIndex {
     }
 
     /// The declaration or import that defines a block.
-    fn place(&self, block: &Block) -> Option<usize> {
+    fn index_of(&self, block: &Block) -> Option<usize> {
         let first = block.name.parts[0].text.as_str();
         let map = match block.name.parts.len() {
             1 => &self.declares,
@@ -198,11 +211,11 @@ impl DeclarationIndex {
     }
 
     /// Collects the custom components used in a declaration or template, recursively.
-    fn in_body(&self, body: &Body, found: &mut Vec<usize>) {
+    fn in_body(&self, body: &Body, dependencies: &mut Vec<usize>) {
         for block in body.blocks() {
             match block.name.dotted().as_str() {
-                "declare" | "foreach" | TEMPLATE => self.in_body(&block.body, found),
-                _ => found.extend(self.place(block)),
+                "declare" | "foreach" | TEMPLATE => self.in_body(&block.body, dependencies),
+                _ => dependencies.extend(self.index_of(block)),
             }
         }
     }

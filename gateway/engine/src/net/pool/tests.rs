@@ -78,7 +78,7 @@ async fn read(stream: &mut TcpStream) -> bool {
     true
 }
 
-async fn answer(stream: &mut TcpStream, status: u16) {
+async fn write_response(stream: &mut TcpStream, status: u16) {
     let text = format!("HTTP/1.1 {status} X\r\nContent-Length: 2\r\n\r\nok");
     stream.write_all(text.as_bytes()).await.unwrap();
 }
@@ -88,7 +88,7 @@ async fn idempotent_requests_are_resent_after_a_stale_connection() {
     // Each connection responds once, and closes on the next request.
     let address = listen(|mut stream, _| async move {
         if read(&mut stream).await {
-            answer(&mut stream, 200).await;
+            write_response(&mut stream, 200).await;
             read(&mut stream).await;
         }
     })
@@ -126,7 +126,7 @@ async fn failing_connection_is_replaced() {
     ] {
         let address = listen(move |mut stream, number| async move {
             while read(&mut stream).await {
-                answer(&mut stream, if number == 0 { bad } else { 200 }).await;
+                write_response(&mut stream, if number == 0 { bad } else { 200 }).await;
             }
         })
         .await;
@@ -148,7 +148,7 @@ async fn requests_wait_at_the_connection_limit() {
     let address = listen(|mut stream, number| async move {
         while read(&mut stream).await {
             assert_eq!(number, 0, "only one connection is opened");
-            answer(&mut stream, 200).await;
+            write_response(&mut stream, 200).await;
         }
     })
     .await;
@@ -158,18 +158,18 @@ async fn requests_wait_at_the_connection_limit() {
     });
     let url = format!("http://{address}/");
     let all = (0..20).map(|_| send_request(&pool, request(Method::POST, &url)));
-    for answer in futures::future::join_all(all).await {
-        assert_eq!(answer.unwrap(), StatusCode::OK);
+    for response in futures::future::join_all(all).await {
+        assert_eq!(response.unwrap(), StatusCode::OK);
     }
 }
 
 #[tokio::test]
 async fn stream_limit_opens_another_connection() {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let certificate = PemSource::Text(made.cert.pem());
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let certificate = PemSource::Text(generated.cert.pem());
     let server = TlsSettings {
         certificate: Some(certificate.clone()),
-        key: Some(PemSource::Text(made.signing_key.serialize_pem())),
+        key: Some(PemSource::Text(generated.signing_key.serialize_pem())),
         ..TlsSettings::default()
     };
     let server = ServerTls::new(server, ClientCertificates::Unasked, &["h2"]).unwrap();
@@ -177,11 +177,12 @@ async fn stream_limit_opens_another_connection() {
     let count = connections.clone();
     // Responses never end, like followed logs.
     let address = listen(move |stream, _| {
-        let (config, count) = (server.config(), count.clone());
+        let config = server.config();
+        let count = count.clone();
         async move {
             count.fetch_add(1, Ordering::Relaxed);
             let stream = TlsAcceptor::from(config).accept(stream).await.unwrap();
-            let answer = hyper::service::service_fn(|_| async {
+            let response = hyper::service::service_fn(|_| async {
                 let first =
                     futures::stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from("a")))]);
                 let endless = futures::StreamExt::chain(first, futures::stream::pending());
@@ -189,7 +190,7 @@ async fn stream_limit_opens_another_connection() {
             });
             let mut http2 = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
             http2.max_concurrent_streams(10);
-            let _ = http2.serve_connection(TokioIo::new(stream), answer).await;
+            let _ = http2.serve_connection(TokioIo::new(stream), response).await;
         }
     })
     .await;
@@ -224,31 +225,32 @@ async fn stream_limit_opens_another_connection() {
 
 #[tokio::test]
 async fn certificate_change_replaces_connections() {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let server = TlsSettings {
-        certificate: Some(PemSource::Text(made.cert.pem())),
-        key: Some(PemSource::Text(made.signing_key.serialize_pem())),
+        certificate: Some(PemSource::Text(generated.cert.pem())),
+        key: Some(PemSource::Text(generated.signing_key.serialize_pem())),
         ..TlsSettings::default()
     };
     let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
     let connections = Arc::new(AtomicUsize::new(0));
     let count = connections.clone();
     let address = listen(move |stream, _| {
-        let (config, count) = (server.config(), count.clone());
+        let config = server.config();
+        let count = count.clone();
         async move {
             count.fetch_add(1, Ordering::Relaxed);
             let stream = TlsAcceptor::from(config).accept(stream).await.unwrap();
-            let answer = hyper::service::service_fn(|_| async {
+            let response = hyper::service::service_fn(|_| async {
                 Ok::<_, Infallible>(Response::new(Full::new(Bytes::from("ok"))))
             });
             let http1 = hyper::server::conn::http1::Builder::new();
-            let _ = http1.serve_connection(TokioIo::new(stream), answer).await;
+            let _ = http1.serve_connection(TokioIo::new(stream), response).await;
         }
     })
     .await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ca.pem");
-    std::fs::write(&path, made.cert.pem()).unwrap();
+    std::fs::write(&path, generated.cert.pem()).unwrap();
     let settings = TlsSettings {
         ca: Some(PemSource::File(path.clone())),
         reload_interval: Duration::from_nanos(1),
@@ -261,7 +263,7 @@ async fn certificate_change_replaces_connections() {
     let url = format!("https://localhost:{}/", address.port());
     for expected in [1, 1, 2, 2] {
         if expected == 2 && connections.load(Ordering::Relaxed) == 1 {
-            std::fs::write(&path, format!("{}\n", made.cert.pem())).unwrap();
+            std::fs::write(&path, format!("{}\n", generated.cert.pem())).unwrap();
         }
         let status = send_request(&pool, request(Method::POST, &url)).await;
         assert_eq!(status.unwrap(), StatusCode::OK);
