@@ -87,10 +87,15 @@ impl ChunkAssembler {
             self.bytes += message.memory_size();
             message
         });
-        let place = waiting.chunks.get_mut(number)?;
-        if place.is_none() {
+        if waiting.chunks.len() != count {
+            self.lost += 1;
+            return None;
+        }
+
+        let slot = &mut waiting.chunks[number];
+        if slot.is_none() {
             self.bytes += rest.len();
-            *place = Some(datagram.slice_ref(rest));
+            *slot = Some(datagram.slice_ref(rest));
         }
         if waiting.chunks.iter().any(Option::is_none) {
             return None;
