@@ -215,6 +215,12 @@ impl FrameDecoder {
                 self.may_go_on = true;
                 return None;
             }
+
+            // A partial line can look like a timestamp, so this check needs the whole beginning.
+            let beginning = String::from_utf8_lossy(&behind[..behind.len().min(BEGINNING)]);
+            if time::read(&beginning).is_some() {
+                break end;
+            }
             from = next;
         };
         self.start = end + 1;
@@ -229,13 +235,9 @@ impl FrameDecoder {
             && (self.framing.is_datagram || priority(&self.buffer[start..]))
     }
 
-    /// Whether the line at `at` starts a new message.
+    /// Whether the line at `at` starts with a priority or a length prefix.
     fn begins(&self, at: usize) -> bool {
-        let line = &self.buffer[at..];
-        let beginning = String::from_utf8_lossy(&line[..line.len().min(BEGINNING)]);
-        priority(line)
-            || matches!(self.length(at), LengthPrefix::Is(..))
-            || time::read(&beginning).is_some()
+        priority(&self.buffer[at..]) || matches!(self.length(at), LengthPrefix::Is(..))
     }
 
     fn skip_rest(&mut self) {
