@@ -81,9 +81,9 @@ prometheus3: tested
 OTELCOL = $(abspath $(CARGO_TARGET_DIR))/tools/otelcol
 collector: tested
 	CGO_ENABLED=0 go build -C gateway/tests/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(OTELCOL) .
-	for script in defaults endpoints compare; do \
-	  PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/$$script.py $(TESTED) $(OTELCOL) || exit; \
-	done
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/defaults.py $(TESTED) $(OTELCOL)
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/endpoints.py $(TESTED) $(OTELCOL)
+	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/compare.py $(TESTED) $(OTELCOL)
 
 tier-prometheus: tested
 	gateway/tests/prometheus/run $(TESTED) tier
