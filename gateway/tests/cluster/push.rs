@@ -74,6 +74,9 @@ const NODES: usize = 3;
 const SERIES: usize = 30;
 const ROUNDS: usize = 9;
 
+/// The series of a killed node wait this long for its return.
+const SHORT_ORDER_TIMEOUT: &str = "--cluster.order-timeout=15s";
+
 /// A backend that, like Prometheus, stores only what is newer than the last item of its series.
 #[derive(Clone, Default)]
 struct OrderedBackend(Arc<Mutex<StoredSamples>>);
@@ -205,7 +208,7 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     let ports = ports::free(2 * NODES).unwrap();
     let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
     let cluster = TestCluster::new(NODES, CONFIGURATION);
-    let mut nodes = start_nodes(&cluster, &ports, address, &[]).await;
+    let mut nodes = start_nodes(&cluster, &ports, address, &[SHORT_ORDER_TIMEOUT]).await;
 
     let start = jiff::Timestamp::now().as_millisecond() - 600_000;
     let time = |round: usize| start + 15_000 * round as i64;
@@ -260,7 +263,13 @@ async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
     let ports = ports::free(2 * NODES).unwrap();
     let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
     let cluster = TestCluster::new(NODES, CONFIGURATION);
-    let mut nodes = start_nodes(&cluster, &ports, address, &["--storage.drain-timeout=0s"]).await;
+    let mut nodes = start_nodes(
+        &cluster,
+        &ports,
+        address,
+        &["--storage.drain-timeout=0s", SHORT_ORDER_TIMEOUT],
+    )
+    .await;
     let start = jiff::Timestamp::now().as_millisecond() - 600_000;
     let send_round = async |round: i64| {
         until("the round is accepted", async || {
