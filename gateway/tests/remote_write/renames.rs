@@ -1,5 +1,7 @@
 //! The backlog of an exporter whose label changes.
 
+use std::sync::{Arc, Mutex};
+
 use corten::delivery::{QueueAdmin, QueueOperation, QueueSelector};
 
 use crate::{
@@ -44,15 +46,20 @@ async fn check_rename(new_arguments: &str, needs_move: bool) {
     // A request with the newer sample may be in flight until the backlog has been tried twice.
     let attempts = backend.seen().len();
     test_support::eventually(async || backend.seen().len() > attempts + 2).await;
-    backend.respond_with(|_| ScriptedResponse::status(204));
+    let stored = Arc::new(Mutex::new(Vec::new()));
+    backend.respond_with({
+        let stored = stored.clone();
+        move |request| {
+            stored
+                .lock()
+                .unwrap()
+                .extend(request.arrived.iter().map(|sample| sample.timestamp - THEN));
+            ScriptedResponse::status(204)
+        }
+    });
 
-    let times: Vec<i64> = backend
-        .until(3)
-        .await
-        .iter()
-        .map(|sample| sample.timestamp - THEN)
-        .collect();
-    assert_eq!(times, [1, 2, 3]);
+    test_support::eventually(async || stored.lock().unwrap().len() >= 3).await;
+    assert_eq!(*stored.lock().unwrap(), [1, 2, 3]);
     gateway.stop().await;
 }
 

@@ -111,7 +111,7 @@ pub async fn run(
         &mut prepare,
     )
     .await?;
-    // This backend stays up, so the other nodes overtake the last samples of a killed node. The other
+    // This backend stays up, so a killed node repeats samples that it has already stored. The other
     // backend has no out-of-order window: the cluster must deliver its backlog in order.
     test_bed.backend(OtlpProtocol::Grpc)?.accept_late_samples();
     for number in 1..=NODES {

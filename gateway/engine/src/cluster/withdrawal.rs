@@ -218,7 +218,7 @@ impl WithdrawalMonitor {
             condition.is_wal_full = self.is_wal_full();
             condition.unreachable = self.reachability.unreachable();
             condition.long_unreachable = self.reachability.long_unreachable();
-            condition.lacks_discovery = Arc::strong_count(&self.pending_discoveries) > 1;
+            condition.pending_discoveries = Arc::strong_count(&self.pending_discoveries) - 1;
             condition.targets = self.node.known_targets();
         });
 

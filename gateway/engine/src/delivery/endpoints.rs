@@ -286,6 +286,24 @@ impl QueueName {
         }
     }
 
+    /// The names that an unnamed endpoint can have on nodes that have run other configurations.
+    pub(super) fn aliases(&self, wal: &wal::Wal) -> Vec<String> {
+        let Self::Endpoint(set, position) = self else {
+            return Vec::new();
+        };
+        let endpoint = &set.endpoints[*position];
+
+        let mut aliases = vec![format!(
+            "{}#{}",
+            set.component,
+            escape(&EndpointIdentity::shown(&endpoint.key))
+        )];
+        if !endpoint.is_named && !set.mapping(wal).names.contains(&set.component) {
+            aliases.push(set.component.to_string());
+        }
+        aliases
+    }
+
     /// The position of the endpoint in its component.
     pub(super) fn position(&self) -> usize {
         match self {

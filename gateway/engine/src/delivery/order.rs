@@ -25,11 +25,12 @@ use tokio::time::{Instant, sleep};
 
 use self::stall::StallTracker;
 use super::{
+    QueueName,
     pair::{QueuePair, QueueSlot},
     record::{self, StoredRecord},
 };
 use crate::{
-    batch::QueueLocation,
+    batch::{QueueKey, QueueLocation},
     cluster::{ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
     services::Services,
 };
@@ -58,6 +59,8 @@ pub(crate) struct RecordOrder {
     cluster: ClusterNode,
     /// `None` if the queue is not ordered across nodes.
     scopes: Option<QueueScopes>,
+    /// The scopes of the other names that peers may have for the queue.
+    aliases: Vec<QueueScopes>,
     pair: Arc<QueuePair>,
     location: QueueLocation,
     timeout: Duration,
@@ -66,7 +69,12 @@ pub(crate) struct RecordOrder {
 
 impl RecordOrder {
     /// Returns `None` for failing data, which had its turn before it was parked.
-    pub(super) fn new(services: &Services, queue: &wal::Queue, slot: &QueueSlot) -> Option<Self> {
+    pub(super) fn new(
+        services: &Services,
+        destination: &QueueName,
+        queue: &wal::Queue,
+        slot: &QueueSlot,
+    ) -> Option<Self> {
         let cluster = services.cluster();
         // A shared log orders its data itself, and keeps the backlog of a departed node.
         let is_replicated = services
@@ -79,9 +87,18 @@ impl RecordOrder {
             .and(cluster.schedule())
             .map_or(LOCAL_TIMEOUT, |schedule| schedule.order_timeout);
 
+        let (_, key) = QueueKey::parse(queue.name())?;
+        let aliases = scopes
+            .iter()
+            .flat_map(|_| destination.aliases(services.wal()));
+        let aliases = aliases.filter_map(|alias| {
+            QueueScopes::from_name(&key.queue_name(&alias, QueueLocation::First))
+        });
+
         (!slot.place.is_failing()).then(|| Self {
             cluster: cluster.clone(),
             scopes,
+            aliases: aliases.collect(),
             pair: slot.pair.clone(),
             location: slot.place,
             timeout,
@@ -220,7 +237,12 @@ impl RecordOrder {
         schedule
             .peer_heads
             .iter()
-            .filter(|head| scopes.contains(head.scope))
+            .filter(|head| {
+                self.aliases
+                    .iter()
+                    .chain([&scopes])
+                    .any(|scopes| scopes.contains(head.scope))
+            })
             .copied()
             .collect()
     }

@@ -174,7 +174,9 @@ impl ParkedQueues {
         let Some(parked) = levels.get_mut(&level) else {
             return true;
         };
+        // A wait ends by itself, and must not stop the series that have not moved.
         if parked.origin_ends.len() < ORIGINS_MAX
+            || QueueLocation::Parked(level).is_waiting()
             || origins.all(|origin| parked.origin_ends.contains_key(&origin))
         {
             return true;

@@ -229,7 +229,9 @@ impl QueueSender {
     ) -> QueueConsumer {
         let is_ordered = context.payload_format.is_ordered() && !settings.accepts_out_of_order;
         QueueConsumer {
-            order: RecordOrder::new(self.ctx.services(), &queue, &slot).filter(|_| is_ordered),
+            order: is_ordered
+                .then(|| RecordOrder::new(self.ctx.services(), &self.name, &queue, &slot))
+                .flatten(),
             ctx: self.ctx.clone(),
             queue,
             slot,

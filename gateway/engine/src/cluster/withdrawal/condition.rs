@@ -1,6 +1,6 @@
 //! What members gossip about their ability to serve, and which of them are at fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ring::{State, View};
 use serde::{Deserialize, Serialize};
@@ -18,8 +18,8 @@ pub(in crate::cluster) struct MemberCondition {
     pub(super) unreachable: Vec<String>,
     /// Those of them that have had the time to withdraw.
     pub(super) long_unreachable: Vec<String>,
-    /// Whether a discovery component has had no result since it started.
-    pub(super) lacks_discovery: bool,
+    /// The discovery components that have had no result since they started.
+    pub(super) pending_discoveries: usize,
     /// The number of targets that its clustered components know of.
     pub(super) targets: u64,
     pub(super) is_decommissioning: bool,
@@ -171,16 +171,20 @@ impl<'a> ClusterConditions<'a> {
             );
         }
 
-        let healthy = self
+        let healthy: Vec<_> = self
             .0
             .iter()
-            .filter(|(name, _)| !faults.contains_key(*name));
-        let targets_max = healthy
-            .map(|(_, condition)| condition.targets)
-            .max()
-            .unwrap_or_default();
-        for (name, condition) in &self.0 {
-            if condition.lacks_discovery && condition.targets < targets_max {
+            .filter(|(name, _)| !faults.contains_key(*name))
+            .collect();
+        for (name, condition) in self
+            .0
+            .iter()
+            .filter(|(_, condition)| condition.pending_discoveries > 0)
+        {
+            if healthy.iter().any(|(_, other)| {
+                other.pending_discoveries < condition.pending_discoveries
+                    && other.targets > condition.targets
+            }) {
                 faults.entry(name).or_insert(ServingFault::NoDiscovery);
             }
         }
@@ -189,55 +193,58 @@ impl<'a> ClusterConditions<'a> {
 
     /// Blames the member with the most broken links until the rest can reach each other.
     fn network_faults(&self) -> BTreeMap<&'a str, ServingFault> {
-        let mut links: Vec<(&str, &str)> = Vec::new();
-        for (from, condition) in &self.0 {
-            let targets = condition
+        let names: Vec<&str> = self.0.keys().copied().collect();
+        let mut outbound = vec![BTreeSet::new(); names.len()];
+        let mut inbound = outbound.clone();
+        for (from, condition) in self.0.values().enumerate() {
+            for to in condition
                 .unreachable
                 .iter()
-                .filter(|to| self.0.contains_key(to.as_str()));
-            links.extend(targets.map(|to| (*from, to.as_str())));
+                .filter_map(|name| names.binary_search(&name.as_str()).ok())
+            {
+                outbound[from].insert(to);
+                inbound[to].insert(from);
+            }
         }
 
         let mut faults = BTreeMap::new();
         // For example, a firewall blocks the peer port everywhere.
-        if self
-            .0
-            .values()
-            .all(|condition| !condition.unreachable.is_empty())
-            && self
-                .0
-                .keys()
-                .all(|name| 2 * links.iter().filter(|(_, to)| to == name).count() >= self.0.len())
+        if inbound
+            .iter()
+            .all(|senders| 2 * senders.len() >= names.len())
         {
             return faults;
         }
 
-        while !links.is_empty() {
-            let ranked = self.0.iter().map(|(name, condition)| {
-                let inbound = links.iter().filter(|(_, to)| to == name).count();
-                let outbound = links.iter().filter(|(from, _)| from == name).count();
+        loop {
+            let ranked = self.0.values().enumerate().map(|(member, condition)| {
+                let senders = inbound[member].len();
                 (
-                    inbound + outbound,
+                    senders + outbound[member].len(),
                     condition.withdrawal.is_some(),
-                    inbound,
-                    *name,
+                    senders,
+                    member,
                 )
             });
-            let Some((.., inbound, name)) = ranked.max() else {
-                break;
+            let Some((1.., _, senders, member)) = ranked.max() else {
+                return faults;
             };
 
             faults.insert(
-                name,
-                if inbound > 0 {
+                names[member],
+                if senders > 0 {
                     ServingFault::Unreachable
                 } else {
                     ServingFault::Isolated
                 },
             );
-            links.retain(|(from, to)| *from != name && *to != name);
+            for from in std::mem::take(&mut inbound[member]) {
+                outbound[from].remove(&member);
+            }
+            for to in std::mem::take(&mut outbound[member]) {
+                inbound[to].remove(&member);
+            }
         }
-        faults
     }
 }
 
@@ -272,16 +279,13 @@ mod tests {
 
     #[test]
     fn discovery_matters_only_if_another_member_knows_more_targets() {
-        let condition = |(lacks_discovery, targets)| MemberCondition {
-            lacks_discovery,
+        let condition = |(pending_discoveries, targets)| MemberCondition {
+            pending_discoveries,
             targets,
             ..MemberCondition::default()
         };
-        assert_eq!(
-            faulty([(true, 2), (false, 0), (true, 9)].map(condition)),
-            "a"
-        );
-        assert_eq!(faulty([(true, 0); 3].map(condition)), "");
+        assert_eq!(faulty([(1, 2), (0, 0), (0, 9)].map(condition)), "a");
+        assert_eq!(faulty([(1, 0), (1, 5), (1, 6)].map(condition)), "");
     }
 
     #[test]

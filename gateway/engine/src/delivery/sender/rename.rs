@@ -17,7 +17,7 @@ use crate::{
 const BLOCK_HASH: &str = "destination-block/";
 
 /// How long a load may take to publish its components after it has started them.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(20);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl QueueSender {
     pub(super) async fn take_over_renamed(&self) -> Option<()> {
@@ -65,36 +65,38 @@ impl QueueSender {
     /// Selects the backlog of a destination with the same block that is no longer configured.
     async fn find_previous_queues(&self, hash: u64) -> Option<QueueSelector> {
         let services = self.ctx.services();
-        let counters = services
-            .wal()
-            .tallies()
-            .into_iter()
-            .filter(|counter| counter.get() == hash);
-        let names: Vec<String> = counters
-            .filter_map(|counter| Some(counter.name().strip_prefix(BLOCK_HASH)?.to_owned()))
-            .collect();
+        let mut counters = services.wal().tallies();
+        counters.retain(|counter| counter.get() == hash);
 
-        for name in names {
+        for counter in counters {
+            let name = counter.name().strip_prefix(BLOCK_HASH)?;
             let selector = QueueSelector {
-                component: Some(name.clone()),
+                component: Some(name.to_owned()),
                 signal: Some(Signal::Metrics),
                 ..QueueSelector::default()
             };
-            if QueueAdmin::new(services)
+            let has_backlog = QueueAdmin::new(services)
                 .list(&selector)
                 .iter()
-                .all(|queue| queue.stats.records == 0)
-            {
+                .any(|queue| queue.stats.records > 0);
+            if has_backlog && self.is_configured(component_of(name)).await? {
                 continue;
             }
 
-            let mut configured = services.queues().configured.subscribe();
-            let loaded = configured.wait_for(|ids| ids.contains(self.ctx.id()));
-            let ids = timeout(LOAD_TIMEOUT, loaded).await.ok()?.ok()?.clone();
-            if ids.iter().all(|id| **id != *component_of(&name)) {
+            // If the label is changed back, that is a rename too.
+            counter.add(hash.wrapping_neg());
+            if has_backlog {
                 return Some(selector);
             }
         }
         None
+    }
+
+    /// Whether the configuration that has started this sender also contains `component`.
+    async fn is_configured(&self, component: &str) -> Option<bool> {
+        let mut configured = self.ctx.services().queues().configured.subscribe();
+        let loaded = configured.wait_for(|ids| ids.contains(self.ctx.id()));
+        let ids = timeout(LOAD_TIMEOUT, loaded).await.ok()?.ok()?;
+        Some(ids.iter().any(|id| **id == *component))
     }
 }
