@@ -11,7 +11,17 @@ import time
 import cramjam
 import wire
 from oracle import GAUGE_FUNCTIONS, check_totals, check_windows
-from servers import LoadBalancer, Node, Prometheus, Testbed, call, form_cluster, free_port, remote_write, wait_until
+from servers import (
+    LoadBalancer,
+    Node,
+    Prometheus,
+    Testbed,
+    call,
+    form_cluster,
+    free_port,
+    remote_write,
+    wait_until,
+)
 from workload import PODS, Deployment, run_otlp_job
 
 # In seconds.
