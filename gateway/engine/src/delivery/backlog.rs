@@ -264,6 +264,30 @@ impl InputBacklog {
         self.stage_record(signal, &context.tenant, record).await
     }
 
+    /// Like [`InputBacklog::stage_as`], and compresses the body.
+    ///
+    /// # Errors
+    /// As [`InputBacklog::stage_as`].
+    #[boxed]
+    pub async fn stage_compressed(
+        &self,
+        signal: Signal,
+        context: &BatchContext,
+        body: Bytes,
+        items: u64,
+    ) -> Result<StagedWrites, Refusal> {
+        let budget = self.ctx.services().state_budget();
+        budget.check_input(self.ctx.id(), context)?;
+
+        let frame = OtlpFrame {
+            codec: Codec::Snappy,
+            plain_length: body.len() as u64,
+            bytes: Codec::Snappy.compress(&body),
+        };
+        let record = record::encode(&frame, items, &context.metadata, context);
+        self.stage_record(signal, &context.tenant, record).await
+    }
+
     /// Stages a batch without decompressing it, for a component that reads it once. If a
     /// destination also receives it unchanged, the WAL stores it only once.
     ///

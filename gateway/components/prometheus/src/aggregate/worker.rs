@@ -33,8 +33,8 @@ use super::{
 /// The tick during a shutdown, and while waiting for the cluster.
 const FAST_TICK: Duration = Duration::from_millis(100);
 
-/// The most bytes to ingest without yielding.
-const STEP_BYTES: usize = 1 << 20;
+/// The most compressed bytes to ingest without yielding.
+const STEP_BYTES: usize = 256 << 10;
 
 /// Above this many bytes of ingested records, groups are saved early.
 const UNACKED_BYTES_MAX: u64 = 1 << 30;
@@ -194,7 +194,7 @@ impl TenantWorker {
                 sequence,
                 UnackedRecord {
                     accepted_at,
-                    bytes: entries.len() as u64,
+                    bytes: entry.record.payload.len() as u64,
                     ..UnackedRecord::default()
                 },
             );
