@@ -42,8 +42,10 @@ use self::{
     retryable_failure::RetryableFailures, tenant_labels::TenantLabels,
 };
 use crate::{
-    batch::{QueueKey, Signal, Tenant, dead_letters_of},
-    services::{SharedLogSlot, UnreadData},
+    batch::{
+        QueueKey, Signal, Tenant, dead_letters_of,
+        shared_log::{SharedLogSlot, UnreadData},
+    },
     telemetry::MetricsRegistry,
 };
 

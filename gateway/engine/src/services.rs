@@ -5,7 +5,6 @@ mod queue_memory;
 mod queue_registry;
 mod readiness;
 mod remote_graph;
-mod shared_log;
 mod shutdown;
 mod state_budget;
 mod tolerance;
@@ -16,11 +15,13 @@ use std::{
 };
 
 pub use self::tolerance::{OutageTolerance, outage_tolerance};
+pub use crate::batch::shared_log::{
+    BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
+};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
-pub use shared_log::{BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData};
 pub use shutdown::ShutdownState;
 pub use state_budget::StateBudget;
 

@@ -20,6 +20,7 @@ mod prometheus;
 mod pyroscope;
 mod queue_key;
 mod series_index;
+pub(crate) mod shared_log;
 mod signal;
 mod tenant;
 mod weights;

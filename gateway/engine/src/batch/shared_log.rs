@@ -13,7 +13,7 @@ use arc_swap::ArcSwapOption;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::batch::{Refusal, StagedWrites};
+use super::{Refusal, StagedWrites};
 
 /// A log that all nodes of a tier write to and read from.
 pub trait SharedLog: Send + Sync {
