@@ -129,7 +129,9 @@ impl ProgressPoller<'_> {
             .cloned()
             .collect();
         let mut foreign = Vec::new();
-        if others.is_empty() {
+        let queues = self.reader.log.ctx.services().queues();
+        let limits = queues.limits(&self.reader.destination).unwrap_or_default();
+        if others.is_empty() || limits.accepts_out_of_order {
             return Ok(GroupProgress { foreign, ends });
         }
 

@@ -153,6 +153,18 @@ def fast_node_waits_for_a_slow_one(bed: QueueBed) -> None:
     bed.expect_samples(len(MINUTES))
 
 
+def out_of_order_backend_waits_for_no_node(bed: QueueBed) -> None:
+    prepare_samples(bed)
+    bed.pipelines = [lambda node: bed.samples_pipeline(node).replace("url =", "accepts_out_of_order = true\nurl =")]
+    bed.reload()
+    bed.start(1)
+    bed.send_samples(MINUTES)
+    bed.until_queued(len(MINUTES) * SERIES)
+    bed.backend.blocked_nodes = {"1"}
+    bed.backend.is_down = False
+    until("the first node delivers everything", lambda: bed.metric("corten_queue_items", 0) == 0)
+
+
 def added_partitions_keep_the_order(bed: QueueBed) -> None:
     prepare_samples(bed, "partitions = 2")
     bed.send_samples(range(10))
@@ -272,6 +284,7 @@ SHARED_TESTS = (
 )
 REPLICATION_TESTS = (
     fast_node_waits_for_a_slow_one,
+    out_of_order_backend_waits_for_no_node,
     added_partitions_keep_the_order,
     returning_node_adds_no_duplicates,
     parked_data_survives_the_disk,

@@ -160,6 +160,11 @@ impl QueueSender {
                 .as_ref()
                 .map(QueueSettings::limits)
                 .unwrap_or_default(),
+            accepts_out_of_order: self
+                .settings
+                .queue
+                .as_ref()
+                .is_some_and(|queue| queue.accepts_out_of_order),
             retry_time: if retry.enabled {
                 retry.max_elapsed
             } else {

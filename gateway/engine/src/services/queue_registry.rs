@@ -37,6 +37,8 @@ pub struct DestinationLimits {
     pub queue: wal::QueueLimits,
     /// How long a request is retried, unless that is unlimited.
     pub retry_time: Option<Duration>,
+    /// Whether its backend accepts samples that another node has overtaken.
+    pub accepts_out_of_order: bool,
 }
 
 /// The right to read one queue.
