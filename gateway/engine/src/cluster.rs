@@ -32,7 +32,7 @@ mod workload;
 pub use admission::MinimumSize;
 pub(crate) use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
-    DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
+    BLOCK_HASH, DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
 };
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;

@@ -23,7 +23,7 @@ use std::{
 
 pub(super) use self::scan::{BacklogScan, BacklogScanner};
 pub(crate) use self::{
-    head::{QueueHead, QueueScopes},
+    head::{BLOCK_HASH, QueueHead, QueueScopes},
     stamp::OrderStamp,
     tenure::KeyTenure,
 };

@@ -61,6 +61,7 @@ pub(crate) struct RecordOrder {
     scopes: Option<QueueScopes>,
     /// The scopes of the other names that peers may have for the queue.
     aliases: Vec<QueueScopes>,
+    block_scope: u32,
     pair: Arc<QueuePair>,
     location: QueueLocation,
     timeout: Duration,
@@ -99,6 +100,9 @@ impl RecordOrder {
             cluster: cluster.clone(),
             scopes,
             aliases: aliases.collect(),
+            block_scope: scopes.map_or(0, |_| {
+                QueueScopes::block_scope(services.wal(), queue.name())
+            }),
             pair: slot.pair.clone(),
             location: slot.place,
             timeout,
@@ -242,6 +246,7 @@ impl RecordOrder {
                     .iter()
                     .chain([&scopes])
                     .any(|scopes| scopes.contains(head.scope))
+                    || head.block_scope != 0 && head.block_scope == self.block_scope
             })
             .copied()
             .collect()

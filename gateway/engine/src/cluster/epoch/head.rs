@@ -10,6 +10,9 @@ use crate::batch::{QueueKey, QueueLocation, Signal, exporter_type};
 /// Versions without epochs report the tenants of a destination in this many groups.
 const LEGACY_GROUPS: u64 = 16;
 
+/// The prefix of the WAL counters that hold the hash of each destination's block.
+pub(crate) const BLOCK_HASH: &str = "destination-block/";
+
 /// The hashes by which nodes refer to a metrics queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueScopes {
@@ -38,6 +41,15 @@ impl QueueScopes {
         })
     }
 
+    /// A scope for the queue's tenant that a rename of its exporter leaves the same, or 0.
+    pub(crate) fn block_scope(wal: &wal::Wal, queue: &str) -> u32 {
+        let scope = QueueKey::parse(queue).and_then(|(destination, key)| {
+            let hash = wal.tally(&format!("{BLOCK_HASH}{destination}")).ok()?.get();
+            (hash != 0).then(|| xxh64(key.tenant.as_str().as_bytes(), hash) as u32)
+        });
+        scope.unwrap_or_default()
+    }
+
     pub(crate) fn contains(self, scope: u32) -> bool {
         [Self::ALL, self.tenant, self.destination, self.legacy_group].contains(&scope)
     }
@@ -55,6 +67,8 @@ pub(crate) struct QueueHead {
     pub(crate) depth: u64,
     /// Whether the record may itself be waiting for another queue.
     pub(crate) may_wait: bool,
+    /// See [`QueueScopes::block_scope`].
+    pub(crate) block_scope: u32,
 }
 
 impl QueueHead {
@@ -95,6 +109,7 @@ impl QueueHead {
             },
             depth: stamp.depth.max(location.depth()),
             may_wait: location.is_waiting() || location.is_inherited(),
+            block_scope: 0,
         }
     }
 
@@ -126,6 +141,7 @@ impl QueueHead {
             writer: next_field()?.try_into().ok()?,
             depth: next_field()?,
             may_wait: next_field()? != 0,
+            block_scope: next_field()?.try_into().ok()?,
         })
     }
 }
@@ -139,11 +155,12 @@ impl fmt::Display for QueueHead {
             writer,
             depth,
             may_wait,
+            block_scope,
         } = *self;
         let may_wait = u8::from(may_wait);
         write!(
             formatter,
-            "{epoch:x},{accepted:x},{scope:x},{writer:x},{depth:x},{may_wait}"
+            "{epoch:x},{accepted:x},{scope:x},{writer:x},{depth:x},{may_wait},{block_scope:x}"
         )
     }
 }

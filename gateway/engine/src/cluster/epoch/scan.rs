@@ -12,7 +12,7 @@ use crate::batch::QueueLocation;
 const FAILING_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// These keep a report within the 4 KiB that members accept.
-const TENANT_HEADS_MAX: usize = 30;
+const TENANT_HEADS_MAX: usize = 25;
 const DESTINATION_HEADS_MAX: usize = 8;
 const LEGACY_GROUPS_MAX: usize = 40;
 
@@ -120,7 +120,15 @@ impl BacklogScanner {
                 let head = cached.map(|(_, head)| head);
                 if let Some(head) = head.or_else(|| read_head(&queue, scopes.tenant, location)) {
                     self.cache.insert(name, (position, head));
-                    queues.push((scopes, location, head));
+                    let block_scope = QueueScopes::block_scope(wal, queue.name());
+                    queues.push((
+                        scopes,
+                        location,
+                        QueueHead {
+                            block_scope,
+                            ..head
+                        },
+                    ));
                 }
             }
         }

@@ -149,6 +149,7 @@ mod tests {
             let scopes = QueueScopes::from_name(&name).unwrap();
             let head = QueueHead {
                 writer: u32::MAX,
+                block_scope: u32::MAX,
                 depth: u64::MAX,
                 ..QueueHead::unstamped(scopes.tenant, EPOCH + number)
             };

@@ -10,11 +10,9 @@ use tokio::time::timeout;
 use super::QueueSender;
 use crate::{
     batch::{Signal, component_of},
+    cluster::BLOCK_HASH,
     delivery::{QueueAdmin, QueueName, QueueOperation, QueueSelector},
 };
-
-/// The prefix of the WAL counters that hold the hash of each destination's block.
-const BLOCK_HASH: &str = "destination-block/";
 
 /// How long a load may take to publish its components after it has started them.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,59 +35,62 @@ impl QueueSender {
             .wal()
             .tally(&format!("{BLOCK_HASH}{name}"))
             .ok()?;
-        if counter.get() != hash
-            && let Some(selector) = self.find_previous_queues(hash).await
-        {
-            let operation = QueueOperation::Move {
-                to: name.to_string(),
-            };
-            let previous = selector.component.as_deref();
-            match QueueAdmin::new(self.ctx.services())
-                .apply(&selector, &operation)
-                .await
-            {
-                Ok(_) => {
-                    tracing::info!(component = %name, previous, "took over the queued metrics of a renamed exporter")
-                }
-                Err(error) => {
-                    tracing::warn!(component = %name, previous, "failed to take over the queued metrics of a renamed exporter; use `corten queue move`: {error}")
-                }
-            }
+        if counter.get() == hash {
+            return None;
         }
 
+        let mut twins = self.ctx.services().wal().tallies();
+        twins.retain(|twin| twin.get() == hash);
         // Counters wrap, so an increment can set any value.
         counter.add(hash.wrapping_sub(counter.get()));
+
+        for twin in twins {
+            if self
+                .take_over(twin.name().strip_prefix(BLOCK_HASH)?)
+                .await?
+            {
+                // If the label is changed back, that is a rename too.
+                twin.add(hash.wrapping_neg());
+            }
+        }
         Some(())
     }
 
-    /// Selects the backlog of a destination with the same block that is no longer configured.
-    async fn find_previous_queues(&self, hash: u64) -> Option<QueueSelector> {
-        let services = self.ctx.services();
-        let mut counters = services.wal().tallies();
-        counters.retain(|counter| counter.get() == hash);
-
-        for counter in counters {
-            let name = counter.name().strip_prefix(BLOCK_HASH)?;
-            let selector = QueueSelector {
-                component: Some(name.to_owned()),
-                signal: Some(Signal::Metrics),
-                ..QueueSelector::default()
-            };
-            let has_backlog = QueueAdmin::new(services)
-                .list(&selector)
-                .iter()
-                .any(|queue| queue.stats.records > 0);
-            if has_backlog && self.is_configured(component_of(name)).await? {
-                continue;
-            }
-
-            // If the label is changed back, that is a rename too.
-            counter.add(hash.wrapping_neg());
-            if has_backlog {
-                return Some(selector);
-            }
+    /// Moves the metrics of a destination here, unless it is still configured. Returns whether it has
+    /// none left.
+    async fn take_over(&self, previous: &str) -> Option<bool> {
+        let admin = QueueAdmin::new(self.ctx.services());
+        let selector = QueueSelector {
+            component: Some(previous.to_owned()),
+            signal: Some(Signal::Metrics),
+            ..QueueSelector::default()
+        };
+        if admin
+            .list(&selector)
+            .iter()
+            .all(|queue| queue.stats.records == 0)
+        {
+            return Some(true);
         }
-        None
+        if self.is_configured(component_of(previous)).await? {
+            return Some(false);
+        }
+
+        let component = self.name();
+        let operation = QueueOperation::Move {
+            to: component.to_string(),
+        };
+        let result = admin.apply(&selector, &operation).await;
+        match &result {
+            Ok(_) => {
+                tracing::info!(%component, previous, "took over the queued metrics of a renamed exporter")
+            }
+            Err(error) => tracing::warn!(
+                %component, previous,
+                "failed to take over the queued metrics of a renamed exporter; use `corten queue move`: {error}"
+            ),
+        }
+        Some(result.is_ok())
     }
 
     /// Whether the configuration that has started this sender also contains `component`.
