@@ -409,3 +409,17 @@ async fn parked_samples_reach_a_replacing_endpoint_before_newer_ones() {
     );
     gateway.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_queue_never_drops_acknowledged_samples_for_space() {
+    let backend = MockEndpoint::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let endpoint = format!("endpoint {{ url = {:?} }}", backend.url());
+    let gateway = Gateway::start(directory.path(), &endpoint).await;
+    gateway.send(&scrape(1, 1)).await;
+
+    let queues = gateway.services.wal().queues();
+    let policies: Vec<_> = queues.iter().map(|queue| queue.limits.policy).collect();
+    assert_eq!(policies, [wal::Policy::Refuse]);
+    gateway.stop().await;
+}

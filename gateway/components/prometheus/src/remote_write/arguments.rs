@@ -396,10 +396,10 @@ impl QueueConfig {
                 items_max: self.max_samples_per_send,
                 wait_milliseconds: u64::try_from(wait).unwrap_or(u64::MAX),
             }),
-            // Expired samples are dropped, as in Prometheus.
+            // Expired samples are dropped, as in Prometheus. Without an age limit, nothing is.
             budget: QueueBudget {
                 age: age_max,
-                on_full: OnFull::DropOldest,
+                on_full: age_max.map_or(OnFull::Refuse, |_| OnFull::DropOldest),
                 ..QueueBudget::default()
             },
             // Samples must arrive in order.

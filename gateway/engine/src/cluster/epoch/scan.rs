@@ -78,7 +78,7 @@ impl BacklogScan {
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct BacklogScanner {
     /// By queue name. A head is read from disk only when its queue has advanced.
-    cache: HashMap<String, (wal::Position, QueueHead)>,
+    cache: HashMap<String, (QueueProgress, QueueHead)>,
 }
 
 impl BacklogScanner {
@@ -113,13 +113,15 @@ impl BacklogScanner {
                     continue;
                 }
 
-                let position = queue.first_pending();
+                let Some(progress) = QueueProgress::read(&queue) else {
+                    continue;
+                };
                 let cached = previous
                     .remove(&name)
-                    .filter(|(known, _)| *known == position);
+                    .filter(|(known, _)| !progress.has_advanced(known));
                 let head = cached.map(|(_, head)| head);
                 if let Some(head) = head.or_else(|| read_head(&queue, scopes.tenant, location)) {
-                    self.cache.insert(name, (position, head));
+                    self.cache.insert(name, (progress, head));
                     let block_scope = QueueScopes::block_scope(wal, queue.name());
                     queues.push((
                         scopes,
@@ -141,6 +143,35 @@ impl BacklogScanner {
             .retain(|(.., head)| has_inherited || open_epoch.is_none_or(|open| head.epoch < open));
         queues.sort_by_key(|(.., head)| *head);
         BacklogScan { open_epoch, queues }
+    }
+}
+
+#[derive(Debug)]
+struct QueueProgress {
+    position: wal::Position,
+    delivered: u64,
+    evicted: u64,
+}
+
+impl QueueProgress {
+    fn read(queue: &wal::Queue) -> Option<Self> {
+        let position = queue.first_pending();
+        let stats = queue.stats().ok()?;
+        let evictions = stats
+            .dropped
+            .iter()
+            .filter(|(reason, _)| reason.starts_with("budget_"));
+        Some(Self {
+            position,
+            delivered: stats.delivered,
+            evicted: evictions.map(|(_, items)| *items).sum(),
+        })
+    }
+
+    /// A stuck queue that only drops its oldest records must not keep other nodes waiting.
+    fn has_advanced(&self, before: &Self) -> bool {
+        self.delivered != before.delivered
+            || self.position != before.position && self.evicted == before.evicted
     }
 }
 
