@@ -12,6 +12,7 @@ const TCP: FramingConfig = FramingConfig {
     end: b'\n',
     is_raw: false,
     is_datagram: false,
+    joins_lines: true,
     message_bytes_max: 200,
 };
 
