@@ -9,7 +9,7 @@ mod policy;
 mod rate;
 mod snapshot;
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use engine::{batch::Tenant, trace_tracker::TraceId};
 use protos::StateCharge;
@@ -164,12 +164,13 @@ impl AdaptiveSampler {
             controller.finish_step(seconds, budget);
         }
 
+        let outdated_rates = self.measure_outdated(step, &candidates);
         for (index, policy) in candidates {
             let trace = &mut step[index].1;
             let hash = trace.summary.lead.keys[policy].hash;
             let controller = &self.controllers[policy];
             let probability = if self.is_outdated(trace) {
-                controller.uncorrected_probability(hash)
+                controller.uncorrected_probability(hash, outdated_rates[&hash])
             } else {
                 controller.probability(hash)
             };
@@ -203,6 +204,25 @@ impl AdaptiveSampler {
     /// in an adopted WAL. Counting it would look like a burst of live traffic.
     fn is_outdated(&self, trace: &PendingTrace) -> bool {
         trace.arrival < self.overdue_before && trace.arrival + REORDER_MARGIN < self.measured_until
+    }
+
+    /// Returns the spans per second of each key among the outdated traces of a step.
+    fn measure_outdated(
+        &self,
+        step: &[&mut (TraceId, PendingTrace)],
+        candidates: &[(usize, usize)],
+    ) -> HashMap<u64, f64> {
+        let outdated = step.partition_point(|entry| self.is_outdated(&entry.1));
+        let period = step[outdated.saturating_sub(1)].1.arrival - step[0].1.arrival;
+        let seconds = (period + STEP).as_secs_f64().max(GAP_SECONDS);
+
+        let mut rates: HashMap<u64, f64> = HashMap::new();
+        for &(index, policy) in candidates.iter().take_while(|(index, _)| *index < outdated) {
+            let summary = &step[index].1.summary;
+            *rates.entry(summary.lead.keys[policy].hash).or_default() +=
+                f64::from(summary.spans) * self.nodes / seconds;
+        }
+        rates
     }
 
     fn count_trace(&mut self, trace: &mut PendingTrace, policy: usize) {

@@ -229,6 +229,7 @@ impl TraceTable {
     ) -> Option<PendingRecord> {
         let number = self.first.wrapping_add(self.records.len() as u32);
         let seconds = now.saturating_duration_since(self.began);
+        let due_second = self.schedule_decision(arrival, seconds);
         let mut record = PendingRecord {
             position,
             bytes: body.len(),
@@ -269,7 +270,7 @@ impl TraceTable {
                                 wrappers,
                                 id,
                                 (span, times),
-                                (seconds, arrival),
+                                (seconds, arrival, due_second),
                             );
                             if let Some(candidates) = &mut candidates
                                 && trace.end.is_none()
@@ -291,6 +292,19 @@ impl TraceTable {
         }
         self.records.push_back(Some(record));
         None
+    }
+
+    /// Returns the second in which new traces are due. One that was handed off never overtakes older
+    /// ones, which wait again after a restart, because rates are measured in order of arrival.
+    fn schedule_decision(&self, arrival: SpanArrival, elapsed: Duration) -> u64 {
+        let earliest = second_after(elapsed + arrival.remaining_wait(self.rules.wait));
+        for (second, ids) in self.due.range(earliest + 1..).rev() {
+            let first = ids.iter().find_map(|id| self.open.get(id));
+            if first.is_some_and(|trace| trace.arrival < arrival.time) {
+                return *second;
+            }
+        }
+        earliest
     }
 
     /// Passes the late spans since the last call to the adaptive policies.
@@ -324,16 +338,12 @@ impl TraceTable {
         wrappers: usize,
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
-        (seconds, arrival): (Duration, SpanArrival),
+        (seconds, arrival, due_second): (Duration, SpanArrival, u64),
     ) -> &mut PendingTrace {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
-            let at = if decision.is_some() {
-                0
-            } else {
-                second_after(seconds + arrival.remaining_wait(rules.wait))
-            };
+            let at = if decision.is_some() { 0 } else { due_second };
             due.entry(at).or_default().push(id);
             PendingTrace::new(&rules.conditions, decision, arrival.time, at)
         });

@@ -267,12 +267,14 @@ impl BudgetController {
     }
 
     /// The probability for traces that were not counted, and which the correction therefore ignores.
-    pub(super) fn uncorrected_probability(&self, hash: u64) -> f64 {
+    /// The average lacks them, so their `own_rate` applies if it is higher.
+    pub(super) fn uncorrected_probability(&self, hash: u64, own_rate: f64) -> f64 {
         if self.level.is_infinite() {
             return 1.0;
         }
-        self.find_rate(hash)
-            .map_or(INITIAL_PROBABILITY, |rate| (self.level / rate).min(1.0))
+        self.find_rate(hash).map_or(INITIAL_PROBABILITY, |rate| {
+            (self.level / rate.max(own_rate)).min(1.0)
+        })
     }
 
     fn find_rate(&self, hash: u64) -> Option<f64> {

@@ -230,7 +230,7 @@ fn adopted_traces_do_not_use_the_live_budget() {
 
 #[test]
 fn recovered_traces_that_newer_ones_overtook_are_not_a_burst() {
-    for (rate, expected) in [(40.0, 1.0..=1.0), (200.0, 0.2..=0.35)] {
+    for (rate, expected) in [(40.0, 1.0..=1.0), (200.0, 0.22..=0.28)] {
         let mut simulation = Simulation::new(&adaptive("policy", 50));
         for second in (0..30).chain([40]) {
             simulation.second = second;

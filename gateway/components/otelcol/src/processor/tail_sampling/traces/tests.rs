@@ -1,5 +1,8 @@
 //! Tests of decision timing, late spans and the decision cache.
 
+use std::time::UNIX_EPOCH;
+
+use engine::batch::RequestMetadata;
 use protos::otlp::{
     ExportTraceServiceRequest, Message,
     trace::v1::{ResourceSpans, ScopeSpans, Span},
@@ -296,4 +299,23 @@ fn traces_can_be_removed_and_reinserted() {
     let (back, trace) = leaving.pop().unwrap();
     fixture.traces.put_back(back, trace);
     assert_eq!(fixture.due(30).len(), 2);
+}
+
+#[test]
+fn handed_off_trace_keeps_its_decision_time_but_overtakes_no_older_trace() {
+    let mut fixture = Fixture::new(RULES);
+    let time = |second| UNIX_EPOCH + Duration::from_secs(second);
+    let headers = RequestMetadata::default();
+
+    // Trace 1 is recovered from this node's WAL, and the others are handed off to it.
+    for (trace, arrived, accepted) in [(1, 85, 85), (2, 80, 100), (3, 90, 100)] {
+        let metadata = SpanArrival::new(time(arrived), &headers).attach(&headers);
+        let arrival = SpanArrival::new(time(accepted), &metadata);
+        fixture
+            .traces
+            .ingest(at(1), &request(&[trace]), arrival, fixture.now);
+    }
+
+    let due_counts = [10, 19, 1].map(|seconds| fixture.due(seconds).len());
+    assert_eq!(due_counts, [1, 0, 2]);
 }
