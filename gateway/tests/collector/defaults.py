@@ -56,11 +56,17 @@ SIGNALS = {
 # Printed values that are Go's internal state, and that nobody writes in a file.
 INTERNAL = {"id", "type", "initial_value"}
 
+# Names that unrelated blocks share, so that the reference does not identify their default.
+AMBIGUOUS = {"enabled", "log"}
+
 # Intended differences, by the name of the argument.
 KNOWN = {
     "max_elapsed_time": "queued data is retried for as long as there is space",
     "fingerprint_size": "Corten identifies files differently",
     "write_buffer_size": "it does not affect the data",
+    "aggregation_temporality": "the argument has shorter names for the same values",
+    "observer_type": "without a mapping, all types become gauges",
+    "statsd_type": "without a mapping, all types become gauges",
 }
 
 UNITS = {
@@ -84,10 +90,7 @@ def run(*command: str, stdin: str = "") -> str:
 
 
 def build_file(section: str, name: str, settings: Json) -> str:
-    config: Json = {
-        "receivers": {"otlp": {"protocols": {"http": None}}},
-        "exporters": {"otlp_http": URL},
-    }
+    config: Json = {"receivers": {"nop": {}}, "exporters": {"nop": {}}}
     config[section] = {name: settings}
     pipeline = {
         key: list(components)
@@ -99,6 +102,18 @@ def build_file(section: str, name: str, settings: Json) -> str:
         pipelines["metrics"] = pipeline | {"receivers": [name]}
         pipeline["exporters"] = [name]
     return json.dumps(config | {"service": {"pipelines": pipelines}})
+
+
+def replace_nop(text: str) -> str:
+    """`nop` adds no settings to a conversion, but this Collector does not have it."""
+    config = json.loads(text.replace('"nop"', '"otlp/other"'))
+    for section, settings in [
+        ("receivers", {"protocols": {"http": None}}),
+        ("exporters", URL),
+    ]:
+        if "otlp/other" in config[section]:
+            config[section]["otlp/other"] = settings
+    return json.dumps(config)
 
 
 def prune(settings: Json) -> Json:
@@ -123,7 +138,7 @@ def list_scalars(settings: Json) -> Iterator[tuple[str, Any]]:
 
 
 def normalize(value: Any) -> str | float:
-    text = str(value).strip('`" ')
+    text = str(value).strip('`", ')
     quantity = r"([\d.]+)(ms|s|m|h|B|KiB|MiB)?"
     if re.fullmatch(f"(?:{quantity})+", text) and text.count(".") < 2:
         return sum(
@@ -136,7 +151,7 @@ def normalize(value: Any) -> str | float:
 def list_arguments(converted: str) -> set[tuple[str, str | float]]:
     return {
         (name, normalize(value))
-        for name, value in re.findall(r"(?m)^\s*(\w+) += (.*)", converted)
+        for name, value in re.findall(r"(?m)^\s*(\w+) += ([^{].*)", converted)
     }
 
 
@@ -155,12 +170,13 @@ def find_differences(
     corten: str, collector: str, section: str, name: str, required: Json
 ) -> Iterator[tuple[str, str]]:
     minimal = build_file(section, name, required)
+    runnable = replace_nop(minimal)
     output = run(
         collector,
         "print-config",
         "--mode=unredacted",
         "--format=json",
-        f"--config=yaml:{minimal}",
+        f"--config=yaml:{runnable}",
     )
     printed = prune(json.loads(output)[section][name])
 
@@ -176,6 +192,12 @@ def find_differences(
     )
     defaults = read_defaults(corten, converted)
     assert defaults, "the reference has no table of arguments"
+
+    # The fields of an object have no row in the reference, and default to zero.
+    documented = {key for key, _ in defaults}
+    defaults |= {
+        (key, 0) for key, value in explicit if value == 0 and key not in documented
+    }
 
     for key, value in (implicit ^ explicit) - defaults:
         yield (
@@ -194,7 +216,7 @@ def find_differences(
             if isinstance(value, int) and value >= 1e6
             else {normalize(value)}
         )
-        if ours and not ours & theirs:
+        if ours and not ours & theirs and key not in AMBIGUOUS:
             yield key, f"defaults to {ours} instead of {value}"
 
 

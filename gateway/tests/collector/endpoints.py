@@ -136,7 +136,11 @@ def run(program: str, is_corten: bool, scenario: EndpointScenario) -> Counter[st
             received = count_items()
         finally:
             process.terminate()
-            process.wait(PATIENCE)
+            # The Collector's StatsD receiver does not stop after a TCP connection.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(PATIENCE if is_corten else 3)
+            process.kill()
+            process.wait()
             sink.shutdown()
         return received if "prometheus" in scenario.exporter else count_items()
 

@@ -20,6 +20,7 @@ const FILES: &[(Format, &str)] = &[
     (Format::Otelcol, "otelcol-aws.yaml"),
     (Format::Otelcol, "otelcol-components.yaml"),
     (Format::Otelcol, "otelcol-gcp.yaml"),
+    (Format::Otelcol, "otelcol-host.yaml"),
     (Format::Otelcol, "otelcol-legacy.yaml"),
     (Format::Otelcol, "otelcol-presets.yaml"),
     (Format::Otelcol, "otelcol-routing.yaml"),

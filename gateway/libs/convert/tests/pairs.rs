@@ -31,6 +31,7 @@ fn conversions_match_golden_files() {
         (Format::Otelcol, "otelcol-aws.yaml"),
         (Format::Otelcol, "otelcol-components.yaml"),
         (Format::Otelcol, "otelcol-gcp.yaml"),
+        (Format::Otelcol, "otelcol-host.yaml"),
         (Format::Otelcol, "otelcol-legacy.yaml"),
         (Format::Otelcol, "otelcol-presets.yaml"),
         (Format::Otelcol, "otelcol-routing.yaml"),

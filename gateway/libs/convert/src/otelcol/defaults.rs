@@ -38,12 +38,32 @@ pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &Feat
         }
     }
 
+    for exporter in children(root, "exporters") {
+        if super::prometheus::EXPORTER_NAMES.contains(&parts(&exporter.key).0) {
+            exporter.value.set_default("timeout", "5s");
+        } else if parts(&exporter.key).0 == "prometheus" {
+            exporter.value.set_default("idle_timeout", "1m");
+        }
+    }
+
     for receiver in children(root, "receivers") {
         let kind = parts(&receiver.key).0.replace('_', "");
         let settings = &mut receiver.value;
         match kind.as_str() {
             "syslog" => settings.set_default("join_continuation_lines", "false"),
-            "zipkin" => settings.set_default("current_attribute_names", "true"),
+            "zipkin" => {
+                settings.set_default("current_attribute_names", "true");
+                settings.set_default("idle_timeout", "1m");
+                settings.set_default("read_header_timeout", "1m");
+                settings.set_default("write_timeout", "30s");
+            }
+            "otlp" => {
+                for protocol in children(settings, "protocols") {
+                    if protocol.key == "http" {
+                        protocol.value.set_default("idle_timeout", "1m");
+                    }
+                }
+            }
             _ => {}
         }
 
