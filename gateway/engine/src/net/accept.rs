@@ -191,7 +191,7 @@ mod tests {
 
     fn limited(limit: usize) -> Arc<ConnectionTracker> {
         let address = ListenAddress::Tcp(":0".to_owned());
-        ConnectionTracker::new(limit, ConnectionFamilies::default().of(&address))
+        ConnectionTracker::new(limit, ConnectionFamilies::default().for_listener(&address))
     }
 
     fn open(

@@ -203,7 +203,7 @@ async fn check_sources(server: String) {
     let role =
         |block: &mut Sigv4| (block.role_arn, block.external_id) = ("MINE".into(), "x".into());
     type Variables<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(Variables, Sigv4, &str); 20] = [
+    let cases: [(Variables, Sigv4, &str); 21] = [
         (&[], profile("unversioned"), "OLD"),
         (&[], profile("indented"), "INDENTED"),
         (&[], profile("quoted"), "QUOTED"),
