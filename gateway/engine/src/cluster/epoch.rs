@@ -41,7 +41,7 @@ pub(crate) struct DeliverySchedule {
     pub(crate) local_heads: HashMap<u32, Vec<(QueueLocation, QueueHead)>>,
     /// How long a backlog that makes no progress is awaited.
     pub(crate) order_timeout: Duration,
-    pub(crate) legacy_handovers: HandoverTimes,
+    pub(crate) handover_times: HandoverTimes,
     /// The last handover that moved series to this node.
     pub(super) takeover: SeriesTakeover,
 }

@@ -94,7 +94,7 @@ impl Handovers {
     /// must not be sent before this returns.
     pub(super) async fn restore(self, stalls: StallDetector) -> impl Future<Output = ()> {
         let saved = SavedEpoch::load(&self.storage).await;
-        let legacy_handovers = HandoverTimes::of_storage(&self.storage).await;
+        let handover_times = HandoverTimes::of_storage(&self.storage).await;
         let epoch = unix_milliseconds((self.clock)()).max(saved.epoch.saturating_add(1));
 
         let open_epoch = watch::Sender::new(Some(epoch));
@@ -116,10 +116,11 @@ impl Handovers {
             schedule.epoch = epoch;
             schedule.peer_heads = peers.heads(view.me());
             schedule.order_timeout = self.order_timeout;
-            schedule.legacy_handovers = legacy_handovers;
+            schedule.handover_times = handover_times;
         });
 
         let storage = self.storage.clone();
+        let schedule = self.schedule.subscribe();
         let current = self.owners.borrow().clone();
         let task = HandoverTask {
             takeovers: TakeoverTracker::new(view.me().to_owned(), current.clone(), (self.clock)()),
@@ -144,6 +145,8 @@ impl Handovers {
             let save = async {
                 while unsaved.changed().await.is_ok() {
                     let current = unsaved.borrow_and_update().clone();
+                    let times = schedule.borrow().handover_times.clone();
+                    times.save(&storage.join(times::HANDOVERS_FILE)).await;
                     current.save(&storage).await;
                 }
             };
@@ -301,6 +304,7 @@ impl HandoverTask {
         self.set_epoch(epoch);
 
         self.node.schedule.send_modify(|schedule| {
+            schedule.handover_times.push(unix_milliseconds(now));
             schedule.takeover = self.takeovers.record_handover(&self.current, now);
             if let Some(ring) = self.current.ring() {
                 schedule

@@ -244,9 +244,9 @@ impl ClusterNode {
             .unwrap_or_default()
     }
 
-    pub(crate) fn legacy_handovers(&self) -> HandoverTimes {
+    pub(crate) fn handover_times(&self) -> HandoverTimes {
         self.schedule()
-            .map(|schedule| schedule.legacy_handovers.clone())
+            .map(|schedule| schedule.handover_times.clone())
             .unwrap_or_default()
     }
 

@@ -230,7 +230,7 @@ impl RecordOrder {
         let handover = self
             .cluster
             .schedule()
-            .and_then(|schedule| schedule.legacy_handovers.at_or_before(accepted));
+            .and_then(|schedule| schedule.handover_times.at_or_before(accepted));
         handover.unwrap_or_default()
     }
 

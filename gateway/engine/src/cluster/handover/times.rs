@@ -1,29 +1,63 @@
-//! The times of the handovers of a version without epochs. They order the backlog that it has left.
+//! The times of this node's handovers. They order logs and other records without an epoch.
 
 use std::path::Path;
 
-const HANDOVERS_FILE: &str = "cluster-handovers";
+/// The file in the storage directory with the times of handovers.
+pub(super) const HANDOVERS_FILE: &str = "cluster-handovers";
+
+/// The most handovers that are remembered. A rolling restart causes two per node.
+const TIMES_MAX: usize = 1024;
 
 /// Unix milliseconds, in ascending order. Between two of them, no series changed its owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandoverTimes(Vec<u64>);
 
 impl HandoverTimes {
-    /// Reads the times from a storage directory. A missing or corrupt file only weakens the order of
-    /// an existing backlog, so it is not an error.
-    pub async fn of_storage(directory: &Path) -> Self {
-        let text = tokio::fs::read_to_string(directory.join(HANDOVERS_FILE))
-            .await
-            .unwrap_or_default();
-        let mut times: Vec<u64> = text.lines().filter_map(|line| line.parse().ok()).collect();
-        times.sort_unstable();
-        Self(times)
+    /// Adds a handover. Those that appear to be later are from before a clock step, and are removed.
+    pub(super) fn push(&mut self, time: u64) {
+        self.0.retain(|earlier| *earlier < time);
+        if self.0.len() == TIMES_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(time);
     }
 
     /// The last handover that is not after `time`.
     pub(crate) fn at_or_before(&self, time: u64) -> Option<u64> {
         let index = self.0.partition_point(|handover| *handover <= time);
         self.0[..index].last().copied()
+    }
+
+    /// Reads the times that a node has saved in its storage directory.
+    pub async fn of_storage(directory: &Path) -> Self {
+        Self::load(&directory.join(HANDOVERS_FILE)).await
+    }
+
+    /// Reads the times, one per line. A missing or corrupt file only weakens the order of an
+    /// existing backlog, so it is not an error.
+    pub(super) async fn load(file: &Path) -> Self {
+        let text = tokio::fs::read_to_string(file).await.unwrap_or_default();
+        let mut times = Self::default();
+        for time in text.lines().filter_map(|line| line.parse().ok()) {
+            times.push(time);
+        }
+        times
+    }
+
+    pub(super) async fn save(&self, file: &Path) {
+        let lines: Vec<String> = self.0.iter().map(u64::to_string).collect();
+        let temporary = file.with_extension("tmp");
+        let write = async {
+            tokio::fs::write(&temporary, lines.join("\n")).await?;
+            tokio::fs::rename(&temporary, file).await
+        };
+        if let Err(error) = write.await {
+            tracing::warn!(
+                path = %file.display(),
+                "failed to save the times of ownership changes; after a restart, queued data \
+                 may be delivered out of order: {error}"
+            );
+        }
     }
 }
 
@@ -32,12 +66,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn times_of_an_earlier_version_are_read() {
+    async fn times_survive_a_restart_and_a_clock_step() {
         let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("cluster-handovers"), "10\n20\n30").unwrap();
-
-        let times = HandoverTimes::of_storage(directory.path()).await;
-        let found = [9, 10, 25, 99].map(|time| times.at_or_before(time));
+        let file = directory.path().join("handovers");
+        let mut times = HandoverTimes::load(&file).await;
+        for time in [10, 20, 90, 30] {
+            times.push(time);
+        }
+        times.save(&file).await;
+        let times = HandoverTimes::load(&file).await;
+        let found = [9, 10, 25, 30].map(|time| times.at_or_before(time));
         assert_eq!(found, [None, Some(10), Some(20), Some(30)]);
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 pub async fn hand_off_to_peers(services: &Services, timeout: Duration) -> HandoffSummary {
     let cluster = services.cluster();
     cluster.set_handing_off(true);
-    let source = HandoffSource::new(services.wal(), cluster.legacy_handovers(), cluster);
+    let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
     let summary = source.run(timeout).await;
     if summary.records > 0 {
         tokio::time::sleep(HANDOFF_OVERLAP).await;
