@@ -10,6 +10,7 @@ pub mod kafka_log;
 pub mod livedebugging;
 pub mod logging;
 pub mod mimir;
+pub mod otelcol;
 pub mod remote;
 pub mod remotecfg;
 mod self_telemetry;

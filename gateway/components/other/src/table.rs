@@ -29,7 +29,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     ),
     component::<mimir::rules::kubernetes::Component>("mimir.rules.kubernetes"),
-    component::<tenancy::oidc::Component>("otelcol.auth.oidc"),
+    component::<crate::otelcol::auth::oidc::Component>("otelcol.auth.oidc"),
     fetching::<remote::http::Component>("remote.http"),
     fetching::<remote::kubernetes::configmap::Component>("remote.kubernetes.configmap"),
     fetching::<remote::kubernetes::secret::Component>("remote.kubernetes.secret"),

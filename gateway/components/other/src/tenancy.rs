@@ -29,12 +29,11 @@
 
 mod credentials;
 mod delegates;
-mod jwks;
-mod jwt;
+pub(crate) mod jwks;
+pub(crate) mod jwt;
 mod last_valid;
 mod limits;
 mod mapping;
-pub mod oidc;
 mod overrides;
 mod tokens;
 

@@ -222,15 +222,15 @@ impl JwtVerifier {
 }
 
 /// The requirements for a token's standard claims.
-pub(super) struct ClaimRules<'a> {
-    pub(super) issuer: &'a str,
-    pub(super) audience: Option<&'a str>,
-    pub(super) clock_skew: Duration,
+pub(crate) struct ClaimRules<'a> {
+    pub(crate) issuer: &'a str,
+    pub(crate) audience: Option<&'a str>,
+    pub(crate) clock_skew: Duration,
 }
 
 impl ClaimRules<'_> {
     /// Returns a valid token's claims, and the keys that verified it.
-    pub(super) async fn verify(
+    pub(crate) async fn verify(
         &self,
         cache: &KeyCache,
         token: &str,

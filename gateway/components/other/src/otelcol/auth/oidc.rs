@@ -30,7 +30,7 @@ use jsonwebtoken::dangerous::insecure_decode;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use super::{jwks::KeyCache, jwt::ClaimRules};
+use crate::tenancy::{jwks::KeyCache, jwt::ClaimRules};
 
 const KEY_AGE_MAX: Duration = Duration::from_secs(300);
 

@@ -1,0 +1,3 @@
+//! Authenticators for receivers.
+
+pub mod oidc;

@@ -1,0 +1,3 @@
+//! The `otelcol` components that share code with the `tenancy` block.
+
+pub mod auth;
