@@ -113,7 +113,7 @@ fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {
 
 /// The sources that read local data or poll a service, and so have no clients to identify.
 const WITHOUT_CLIENTS: &str = "awsecscontainermetrics cloudflare docker docker_stats file filelog \
-    hostmetrics httpcheck journal k8s_cluster k8s_events k8sobjects kafkametrics kubeletstats \
+    hostmetrics httpcheck journal journald k8s_cluster k8s_events k8sobjects kafkametrics kubeletstats \
     kubernetes kubernetes_events loki nginx podlogs postgresql profiling prometheus \
     receiver_creator redis";
 

@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments, url},
-    handler::{AuthHandler, HandlerExports, Identity, ServerAuth},
+    handler::{AuthHandler, HandlerExports, Identity, ServerAuth, attribute_key},
     identity::unauthenticated,
 };
 use engine::{
@@ -109,7 +109,7 @@ impl OidcProvider {
                 values
                     .iter()
                     .filter_map(Value::as_str)
-                    .map(|value| (name.to_owned(), value.to_owned())),
+                    .map(|value| (attribute_key(name), value.to_owned())),
             );
         };
         add_attribute(
