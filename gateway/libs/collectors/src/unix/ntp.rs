@@ -93,7 +93,13 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     packet[40..].copy_from_slice(&nonce.to_be_bytes());
     let sent = now();
     socket.send(&packet)?;
-    let length = socket.recv(&mut packet)?;
+    let length = loop {
+        // A socket with a timeout is not restarted after a signal.
+        match socket.recv(&mut packet) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => break result?,
+        }
+    };
     let exchange = NtpExchange {
         packet,
         sent,
