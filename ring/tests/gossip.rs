@@ -178,8 +178,12 @@ async fn invalid_and_replayed_datagrams_are_dropped() {
     let all = tokio::time::timeout(WAIT_TIMEOUT, all).await;
     assert!(all.is_ok(), "{:?}", dropped());
     assert_eq!(names(&a.views().borrow()), ["a"]);
-    // No response was sent.
+    // Only the authentic datagram with a skewed clock gets a response: two empty messages.
     let mut buffer = [0; 64];
+    for _ in 0..2 {
+        let received = tokio::time::timeout(WAIT_TIMEOUT, stranger.recv(&mut buffer)).await;
+        assert_eq!(received.unwrap().unwrap(), 55);
+    }
     let answer = stranger.try_recv(&mut buffer);
     assert_eq!(answer.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 }
