@@ -214,7 +214,12 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
         return DeliveryVerdict::Pause { message };
     }
     // Only a list of errors is this long. It is truncated, so any item may be among them.
-    if body.len() >= RESPONSE_BYTES_MAX {
+    if body.len() >= RESPONSE_BYTES_MAX
+        && matches!(
+            content_type(headers),
+            "application/x-protobuf" | "application/json"
+        )
+    {
         let message = "the backend's report of rejected items is too large to read".to_owned();
         return DeliveryVerdict::Partial {
             rejected: u64::MAX,
