@@ -49,8 +49,9 @@ impl MovingRate {
         self.spans / self.seconds.max(1.0)
     }
 
+    /// A step without duration only completes earlier steps, so it has no rate of its own.
     pub(super) fn is_burst(&self, traffic: StepTraffic, seconds: f64) -> bool {
-        traffic.is_double(self.peak_spans.max(self.per_second() * seconds))
+        seconds > 0.0 && traffic.is_double(self.peak_spans.max(self.per_second() * seconds))
     }
 
     /// Adds a step. A burst discards the history.
