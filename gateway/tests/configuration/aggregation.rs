@@ -43,3 +43,14 @@ fn aggregation_separates_tenants_and_uses_otlp_start_times() {
     let (has_passed, output) = run("test", "a.test", include_str!("aggregation.test"));
     assert!(has_passed, "{output}");
 }
+
+#[test]
+fn aggregation_rules_with_the_same_outputs_are_invalid() {
+    let rule = "rule {\nmatch = `m`\ntype = `gauge`\nby = []\nsuffix = `:a`\nkeep_input = true";
+    let config = format!(
+        "prometheus.aggregate \"a\" {{\n{rule}\n}}\n{rule}\nfunction = `max`\n}}\nforward_to = []\n}}"
+    );
+
+    let (is_valid, output) = run("validate", "config.alloy", &config);
+    assert!(!is_valid && output.contains("another suffix"), "{output}");
+}

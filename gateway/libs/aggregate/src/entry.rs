@@ -48,7 +48,8 @@ impl Member {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryHeader {
     pub(crate) group: GroupKey,
-    /// A hash of the removed labels, except the replica label.
+    /// A hash of the removed labels, except the replica label. Each replica of a gauge is an input
+    /// of its own, so there the hash is XORed with `replica`.
     pub(crate) source: u64,
     pub(crate) member: Member,
     pub(crate) rule: RuleId,

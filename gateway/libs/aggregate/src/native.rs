@@ -14,7 +14,7 @@ const SCHEMA_MAX: i32 = 8;
 const BUCKETS_MAX: usize = 2560;
 
 /// Counts up to this are exact as floats.
-const INTEGER_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+pub(crate) const INTEGER_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// The counts of the buckets that are not empty, by index.
 type Buckets = BTreeMap<i64, f64>;
@@ -120,6 +120,16 @@ impl NativeHistogram {
 
     pub(crate) fn has_same_bounds(&self, other: &Self) -> bool {
         self.custom_bounds == other.custom_bounds
+    }
+
+    pub(crate) fn has_same_layout(&self, other: &Self) -> bool {
+        self.schema == other.schema
+            && self.zero_threshold == other.zero_threshold
+            && self.has_same_bounds(other)
+    }
+
+    pub(crate) fn count(&self) -> f64 {
+        self.count
     }
 
     /// An empty histogram with the same layout.

@@ -57,7 +57,10 @@ impl RuleSet {
     pub fn new(rules: Vec<Rule>, replica_label: String) -> Result<Self, regex::Error> {
         Ok(Self {
             index: RuleIndex::new(&rules)?,
-            ids: rules.iter().map(Rule::id).collect(),
+            ids: rules
+                .iter()
+                .map(|rule| xxh3_64_with_seed(replica_label.as_bytes(), rule.id()))
+                .collect(),
             rules,
             replica_label,
         })
@@ -110,7 +113,11 @@ impl RuleSet {
                     samples.bytes(),
                     samples.items(),
                 );
-                if !rule.keep_input {
+
+                // A float staleness marker may also end a series that the rule has skipped.
+                let is_ambiguous =
+                    role.member == Member::NATIVE && samples.samples().next().is_some();
+                if !rule.keep_input && !is_ambiguous {
                     let start = fields.offset() - field.raw.len();
                     split.passed.extend_from_slice(&body[copied_until..start]);
                     copied_until = fields.offset();
@@ -175,7 +182,11 @@ impl RuleSet {
 
         EntryHeader {
             group: xxh3_64_with_seed(group, tenant_hash),
-            source: xxh3_64(source),
+            source: if role.aggregation.is_gauge() {
+                xxh3_64(source) ^ u64::from(replica)
+            } else {
+                xxh3_64(source)
+            },
             member: role.member,
             rule: self.ids[position],
             replica,

@@ -134,7 +134,7 @@ impl GroupTable {
 
             counts += tracked
                 .group
-                .admit(&header, entry, arrival, timing, &mut self.charge);
+                .admit(&header, entry, arrival, &mut self.charge);
             let oldest = tracked.unsaved_from.get_or_insert(arrival.sequence);
             *oldest = arrival.sequence.min(*oldest);
         }
@@ -172,6 +172,9 @@ impl GroupTable {
             visited_inputs += tracked.group.input_count();
 
             let is_due = (clock.now - tracked.saved_at).abs() >= SAVE_INTERVALS * timing.interval;
+            if is_due {
+                tracked.group.remove_unused_inputs();
+            }
             if tracked.group.has_expired(clock, timing) {
                 self.groups.remove(&key);
                 state::encode(key, None, &mut flush.state);

@@ -113,6 +113,19 @@ impl Arguments {
             ));
         }
 
+        for (position, rule) in self.rules.iter().enumerate() {
+            if self.rules[..position]
+                .iter()
+                .any(|earlier| earlier.has_same_outputs(rule))
+            {
+                let message = format!(
+                    "for {} produces the same series as an earlier rule; give it another suffix",
+                    rule.selector
+                );
+                return Err(ArgumentError::new("rule", message));
+            }
+        }
+
         let replica = &self.replica_label;
         let is_kept = self
             .rules
@@ -177,6 +190,15 @@ impl RuleBlock {
             ));
         }
         self.compile().map(drop)
+    }
+
+    fn has_same_outputs(&self, other: &Self) -> bool {
+        self.selector == other.selector
+            && self.metric_type == other.metric_type
+            && self.suffix == other.suffix
+            && self.by == other.by
+            && self.without == other.without
+            && self.tenants == other.tenants
     }
 
     fn compile(&self) -> Result<Rule, ArgumentError> {

@@ -97,7 +97,7 @@ pub(super) struct GroupStore {
     pub(super) table: GroupTable,
     /// When the store was opened, or the worker last had to wait for the cluster.
     pub(super) receiving_since: i64,
-    /// Older groups have been discarded, and older input must not be ingested.
+    /// Older groups have been discarded, and older input must not be ingested again.
     pub(super) superseded_at: i64,
     tenant: Tenant,
     journal: GroupJournal,

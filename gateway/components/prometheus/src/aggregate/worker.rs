@@ -182,11 +182,13 @@ impl TenantWorker {
                 .accepted_at
                 .duration_since(UNIX_EPOCH)?
                 .as_millis() as i64;
-            if accepted_at < store.superseded_at {
+            // A record that was never read is in no total, so it is still safe to count.
+            if entry.replayed && accepted_at < store.superseded_at {
                 superseded.push(entry);
                 continue;
             }
 
+            let accepted_at = accepted_at.max(store.superseded_at);
             let (_, entries) = body_of(&self.key, &entry.record)?;
             let sequence = entry.position.sequence();
             self.replay_time = accepted_at;
@@ -203,8 +205,7 @@ impl TenantWorker {
 
         if !superseded.is_empty() {
             let backlog = &self.aggregator.component.queues.backlog;
-            let message =
-                "another node took over the aggregation of these samples while this node was down";
+            let message = "this node was down for longer than the delay; these samples may be counted already";
             backlog
                 .dead_letter(&self.key, &superseded, "superseded", message)
                 .await?;

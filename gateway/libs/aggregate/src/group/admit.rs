@@ -7,7 +7,7 @@ use protos::{
     prometheus::{NORMAL_NAN, SampleView, SeriesView, is_stale},
 };
 
-use super::{Group, INPUT_BYTES, Timing, output::Output, pending::PendingSample};
+use super::{Group, INPUT_BYTES, LOOKBACK, output::Output, pending::PendingSample};
 use crate::{
     Arrival,
     entry::{EntryHeader, Member, read_only_sample},
@@ -49,7 +49,6 @@ struct EntryContext<'a> {
     header: &'a EntryHeader,
     input: usize,
     arrival: &'a Arrival<'a>,
-    timing: &'a Timing,
 }
 
 impl Group {
@@ -58,11 +57,20 @@ impl Group {
         header: &EntryHeader,
         entry: SeriesView<'_>,
         arrival: &Arrival<'_>,
-        timing: &Timing,
         charge: &mut StateCharge,
     ) -> SampleCounts {
         let mut counts = SampleCounts::default();
         let (labels, parts) = entry.split_labels();
+        let only_sample = read_only_sample(parts);
+
+        // The order of a gauge's inputs selects its replica, so a stray marker must not add one.
+        let is_gauge_marker = header.aggregation.is_gauge()
+            && only_sample.is_some_and(|sample| is_stale(sample.value));
+        if is_gauge_marker && self.inputs.find(header.source, 0).is_none() {
+            counts.aggregated = 1;
+            return counts;
+        }
+
         let Some(input) = self.find_or_add_input(header, labels.encoded(), charge) else {
             counts.over_limit = parts.items();
             return counts;
@@ -74,9 +82,8 @@ impl Group {
             header,
             input,
             arrival,
-            timing,
         };
-        if let Some(sample) = read_only_sample(parts) {
+        if let Some(sample) = only_sample {
             self.admit_sample(&context, sample, None, &mut counts);
             return counts;
         }
@@ -222,9 +229,10 @@ impl Group {
             return true;
         }
 
+        // An older series may have been counted under other labels.
         let rule = context.header.rule;
         sample.start > self.tracked_since
-            && sample.start > sample.timestamp - context.timing.baseline_expiry
+            && sample.start > sample.timestamp - LOOKBACK
             && (rule == self.rule || sample.start > (context.arrival.tracked_since)(rule))
     }
 }

@@ -30,7 +30,7 @@ impl Group {
 
         let is_reset = match self.outputs[usize::from(input.output)].member {
             Member::NATIVE => false,
-            Member::SUM => sample.value() >= 0.0 && !self.has_negative_buckets(),
+            Member::SUM => sample.value() >= 0.0 && self.has_only_positive_bounds(),
             _ => true,
         };
         if is_reset {
@@ -38,11 +38,13 @@ impl Group {
         }
     }
 
-    fn has_negative_buckets(&self) -> bool {
-        self.outputs
+    /// Otherwise a lower sum may come from a negative observation.
+    fn has_only_positive_bounds(&self) -> bool {
+        let bounds = self
+            .outputs
             .iter()
-            .filter_map(|output| output.member.bound())
-            .any(|bound| bound < 0.0)
+            .filter_map(|output| output.member.bound());
+        bounds.reduce(f64::min).is_some_and(|lowest| lowest > 0.0)
     }
 
     /// Whether the input's histogram was reset between its last sample and this one.
@@ -90,7 +92,6 @@ impl Group {
             resumes_after: None,
             ..previous
         };
-        self.outputs[output].first_sample.get_or_insert(time);
         if let Some(encoded) = histogram {
             self.add_native_increase(&previous, encoded, time, flush);
         } else if previous.has_baseline() && !self.aggregation.is_gauge() {
@@ -101,6 +102,7 @@ impl Group {
             let baseline = if is_reset { 0.0 } else { previous.value };
             self.outputs[output].total += sample.value() - baseline;
         }
+        self.outputs[output].first_sample.get_or_insert(time);
     }
 
     fn add_native_increase(

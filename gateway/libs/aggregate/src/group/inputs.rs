@@ -35,6 +35,11 @@ impl Input {
         self.resumes_after.is_none()
     }
 
+    /// The time of its last sample or staleness marker.
+    pub(super) fn last_update(&self) -> i64 {
+        self.time + self.resumes_after.map_or(0, |gap| i64::from(gap.get()) - 1)
+    }
+
     pub(super) fn mark_stale(&mut self, time: i64) {
         let age = u32::try_from(time - self.time).unwrap_or(u32::MAX);
         self.resumes_after = Some(NonZeroU32::MIN.saturating_add(age));

@@ -6,7 +6,12 @@ use protos::prometheus::{ExemplarView, STALE_NAN, SeriesWriter};
 use serde::{Deserialize, Serialize};
 
 use super::LOOKBACK;
-use crate::{Flush, entry::Member, labels::write_label, native::NativeHistogram};
+use crate::{
+    Flush,
+    entry::Member,
+    labels::write_label,
+    native::{INTEGER_MAX, NativeHistogram},
+};
 
 /// Estimated memory of one bucket of a native histogram.
 const BUCKET_BYTES: usize = 32;
@@ -40,6 +45,7 @@ enum OutputStatus {
 #[derive(Debug, Serialize, Deserialize)]
 struct NativeTotal {
     histogram: NativeHistogram,
+    /// When an input last had the same layout.
     updated: i64,
 }
 
@@ -77,8 +83,8 @@ impl Output {
         }
     }
 
-    /// Exponential and custom buckets cannot be added. The total keeps its kind until that kind has
-    /// no live input, and then restarts.
+    /// A total restarts when no live input has its layout, so that it regains its resolution. Until
+    /// then, it ignores inputs with the other kind of buckets.
     pub(super) fn add_native(&mut self, increase: NativeHistogram, time: i64, flush: &mut Flush) {
         let total = self.native.get_or_insert_with(|| {
             Box::new(NativeTotal {
@@ -89,16 +95,22 @@ impl Output {
         if !total.histogram.has_same_bounds(&increase) {
             flush.report_mixed_layouts(&self.labels);
         }
-        if !total.histogram.is_compatible(&increase) {
-            if time - total.updated < LOOKBACK {
-                return;
-            }
-            total.histogram = increase.emptied();
+
+        let layout = increase.emptied();
+        let is_outdated =
+            time - total.updated >= LOOKBACK && !total.histogram.has_same_layout(&layout);
+        // Later in a window, a restart would lose increases.
+        if is_outdated && self.first_sample.is_none() {
+            total.histogram = layout.clone();
             self.status = OutputStatus::New;
         }
 
-        total.histogram.add(increase);
-        total.updated = total.updated.max(time);
+        if total.histogram.is_compatible(&layout) {
+            total.histogram.add(increase);
+        }
+        if total.histogram.has_same_layout(&layout) {
+            total.updated = total.updated.max(time);
+        }
     }
 
     /// Emits a gauge's window. `value` is `None` if no input is live.
@@ -131,6 +143,19 @@ impl Output {
         if !has_live_input && (has_lost_input || first_sample.is_none()) {
             self.mark_stale(end + 1, writer);
         }
+        self.restart_if_imprecise();
+    }
+
+    /// Small increases would be rounded away indefinitely.
+    fn restart_if_imprecise(&mut self) {
+        match &mut self.native {
+            Some(total) if total.histogram.count() >= INTEGER_MAX => {
+                total.histogram = total.histogram.emptied()
+            }
+            None if self.total.abs() >= INTEGER_MAX => self.total = 0.0,
+            _ => return,
+        }
+        self.status = OutputStatus::New;
     }
 
     fn write_zero(&self, time: i64, writer: &mut SeriesWriter) {

@@ -30,9 +30,10 @@ impl PendingSample {
         }
     }
 
-    /// Records that a counter was zero at `time`.
+    /// Records that a counter was zero at `time`. It sorts after a sample at that time, which
+    /// overrides it.
     pub(super) fn start(input: usize, time: i64) -> Self {
-        Self::new(input, time, 0, START_NAN)
+        Self::new(input, time, u16::MAX, START_NAN)
     }
 
     pub(super) fn time(self) -> i64 {

@@ -1,5 +1,7 @@
 //! Opens and closes the windows of a group.
 
+use hashbrown::HashMap;
+
 use super::{
     Group, LOOKBACK, Timing,
     inputs::{Input, Inputs},
@@ -33,6 +35,40 @@ impl LiveInputs {
     }
 }
 
+/// The last update of each replicated gauge for which no replica has been selected yet.
+struct GaugeReplicas(Option<HashMap<u64, i64>>);
+
+impl GaugeReplicas {
+    fn new(inputs: &[Input]) -> Self {
+        if inputs.iter().all(|input| input.replica == 0) {
+            return Self(None);
+        }
+
+        let mut updates = HashMap::new();
+        for input in inputs {
+            let newest = updates.entry(Self::key(input)).or_insert(0);
+            *newest = input.last_update().max(*newest);
+        }
+        Self(Some(updates))
+    }
+
+    fn key(input: &Input) -> u64 {
+        input.source ^ u64::from(input.replica)
+    }
+
+    /// Selects a gauge's first live replica that trails the others by no more than `delay`.
+    fn select(&mut self, input: &Input, timing: &Timing) -> bool {
+        let Some(updates) = &mut self.0 else {
+            return true;
+        };
+        let key = Self::key(input);
+        let is_current = updates
+            .get(&key)
+            .is_some_and(|newest| newest - input.time <= timing.delay);
+        is_current && updates.remove(&key).is_some()
+    }
+}
+
 impl Group {
     /// Opens the window that contains `time`, or the next one if that has been emitted.
     pub(super) fn ensure_open_window(&mut self, time: i64, timing: &Timing) {
@@ -45,8 +81,17 @@ impl Group {
     pub(super) fn close_window(&mut self, end: i64, timing: &Timing, flush: &mut Flush) {
         let lookback = LOOKBACK.max(timing.interval);
         let mut live = vec![LiveInputs::default(); self.outputs.len()];
+        let mut replicas = self
+            .aggregation
+            .is_gauge()
+            .then(|| GaugeReplicas::new(&self.inputs));
         for input in self.inputs.iter() {
-            if input.is_live() && input.time > end - lookback {
+            if input.is_live()
+                && input.time > end - lookback
+                && replicas
+                    .as_mut()
+                    .is_none_or(|replicas| replicas.select(input, timing))
+            {
                 live[usize::from(input.output)].add(input.value, self.aggregation);
             }
         }
@@ -79,6 +124,11 @@ impl Group {
         };
         self.expire_inputs(end - retention);
         self.pending.shrink();
+    }
+
+    /// Removes the inputs whose samples were all dropped. They open no window that would expire them.
+    pub(crate) fn remove_unused_inputs(&mut self) {
+        self.expire_inputs(1);
     }
 
     /// Removes the inputs without a sample since `horizon`, and the outputs without inputs.

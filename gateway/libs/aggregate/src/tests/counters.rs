@@ -181,3 +181,42 @@ fn newest_exemplar_is_emitted_once() {
         .collect();
     assert_eq!(times, [at(20)]);
 }
+
+#[test]
+fn series_that_changes_a_removed_label_is_not_counted_again() {
+    let mut node = TestNode::new(Aggregation::Counter);
+    node.receive(&request("m pod=a", 10, 1000.0, Some(5)));
+    node.run_until(600);
+    node.receive(&request("m pod=renamed", 600, 1000.0, Some(5)));
+
+    assert_eq!(node.output("m"), "0@10 1000@60 1000@600");
+}
+
+#[test]
+fn sample_at_its_own_start_time_is_a_baseline() {
+    let mut node = TestNode::new(Aggregation::Counter);
+    node.receive(&request("m replica=a", 10, 1000.0, Some(10)));
+    node.receive(&request("m replica=a", 25, 1001.0, Some(10)));
+
+    assert_eq!(node.output("m"), "0@10 1@60");
+}
+
+#[test]
+fn total_restarts_before_it_rounds_increases_away() {
+    let samples = [
+        ("m pod=a", 10, 0.0),
+        ("m pod=b", 10, 0.0),
+        ("m pod=a", 20, 1e19),
+        ("m pod=b", 70, 5.0),
+    ];
+    assert!(aggregate(&samples).ends_with("@60 0@70 5@120"));
+}
+
+#[test]
+fn inputs_with_only_invalid_samples_are_removed() {
+    let mut node = TestNode::new(Aggregation::Counter);
+    node.send(&[("m", 10, f64::NAN)]);
+    node.run_until(200);
+
+    assert_eq!(node.table.input_count(), 0);
+}

@@ -56,3 +56,25 @@ fn standby_replaces_a_replica_that_cannot_scrape() {
     ]);
     assert_eq!(node.output("m"), "2@60");
 }
+
+#[test]
+fn failed_scrape_of_one_replica_leaves_no_gap() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.send(&[
+        ("m replica=a", 40, 1.0),
+        ("m replica=b", 50, 2.0),
+        ("m replica=a", 55, STALE),
+    ]);
+    assert_eq!(node.output("m"), "2@60");
+}
+
+#[test]
+fn silent_replica_does_not_keep_a_gauge_alive() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.send(&[
+        ("m replica=a", 40, 1.0),
+        ("m replica=b", 50, 2.0),
+        ("m replica=b", 80, STALE),
+    ]);
+    assert_eq!(node.output("m"), "1@60 stale@120");
+}

@@ -159,3 +159,42 @@ fn custom_buckets_merge_at_their_shared_bounds() {
     ];
     assert_eq!(total_of(Some(5), &samples), custom(&[2.0], &[13, 64]));
 }
+
+#[test]
+fn lower_sum_is_no_reset_in_a_summary_or_with_a_zero_bound() {
+    for counter in ["m_count", "m_bucket le=0"] {
+        let mut node = TestNode::new(Aggregation::Histogram);
+        node.send(&[
+            (counter, 10, 1000.0),
+            ("m_sum", 10, 500.0),
+            (counter, 20, 1001.0),
+            ("m_sum", 20, 499.0),
+        ]);
+        assert_eq!(node.output(counter), "0@10 1@60");
+    }
+}
+
+#[test]
+fn total_regains_its_resolution_when_the_coarse_input_is_gone() {
+    let mut node = TestNode::new(Aggregation::Histogram);
+    for (series, second, schema, count) in [
+        ("m pod=a", 10, -2, 1),
+        ("m pod=b", 20, 5, 1),
+        ("m pod=b", 400, 5, 8),
+    ] {
+        let encoded = native(schema, 1, &[count]).encode_to_vec();
+        let mut writer = SeriesWriter::new();
+        writer
+            .begin(&encode_labels(series))
+            .histogram(&encoded, at(second), Some(at(5)))
+            .finish();
+        node.receive(writer.bytes());
+    }
+    node.run_until(500);
+
+    let emitted = node.emitted.iter().flat_map(|series| &series.histograms);
+    let totals: Vec<_> = emitted
+        .map(|histogram| (histogram.schema, histogram.sum))
+        .collect();
+    assert_eq!(totals, [(-2, 0.0), (-2, 2.0), (5, 0.0), (5, 7.0)]);
+}

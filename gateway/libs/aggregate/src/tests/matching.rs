@@ -86,3 +86,10 @@ fn rule_applies_only_to_its_tenants() {
         assert_eq!(entries.len(), expected, "{tenant}");
     }
 }
+
+#[test]
+fn staleness_marker_of_a_skipped_series_passes() {
+    let rules = RuleSet::new(vec![rule(Aggregation::Histogram)], String::new()).unwrap();
+    let marker = request("m_max", 1, STALE, None);
+    assert_eq!(rules.split("", &marker).unwrap().passed, marker);
+}
