@@ -22,6 +22,7 @@ const PULLING: &[&str] = &[
     "otelcol.receiver.awsecscontainermetrics",
     "otelcol.receiver.hostmetrics",
     "otelcol.receiver.httpcheck",
+    "otelcol.receiver.journald",
     "otelcol.receiver.k8s_cluster",
     "otelcol.receiver.k8s_events",
     "otelcol.receiver.k8sobjects",
@@ -455,6 +456,18 @@ async fn jaeger_udp() {
         .concat()
     };
     assert_bounded(&pipeline, Udp, 60_000, input).await;
+}
+
+#[tokio::test]
+async fn statsd_udp() {
+    let arguments = format!("{ENDPOINT}\naggregation_interval = \"200ms\"");
+    let pipeline = to_otlp("otelcol.receiver.statsd", &arguments, "metrics");
+    let input = |count: usize| {
+        (0..count)
+            .flat_map(|name| format!("m{name}:1|c\n").into_bytes())
+            .collect()
+    };
+    assert_bounded(&pipeline, Udp, 5000, input).await;
 }
 
 #[tokio::test]
