@@ -355,7 +355,7 @@ fn first_readable(
             break next;
         }
         bad = next;
-        step = step * 2;
+        step *= 2;
     };
 
     while good - bad > 1 {

@@ -71,8 +71,8 @@ impl LargeFrameLimiter {
         let mut offset = 0;
         loop {
             let passed = self.remaining.min(bytes.len() - offset);
-            self.remaining = self.remaining - passed;
-            offset = offset + passed;
+            self.remaining -= passed;
+            offset += passed;
             let Some(header) = bytes[offset..].first_chunk_mut() else {
                 self.header_filled = bytes.len() - offset;
                 self.header[..self.header_filled].copy_from_slice(&bytes[offset..]);

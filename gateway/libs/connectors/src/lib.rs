@@ -18,8 +18,8 @@ pub mod spanmetrics;
 mod testing;
 
 pub use dimension::Dimension;
-pub use labels::INSTANCE;
 pub use histogram::{BucketLayout, SCALE_MAX, finest_index};
+pub use labels::INSTANCE;
 
 use std::{sync::Arc, time::Duration};
 
