@@ -5,13 +5,14 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
+use bytes::Bytes;
 use protos::{
     DataPoint, Metric, Resource,
     prometheus::{self, Labels},
 };
 
 use super::payload_format::PayloadFormat;
-use crate::batch::{PrometheusPayload, RequestMetadata};
+use crate::batch::{OtlpPayload, PrometheusPayload, RequestMetadata};
 
 /// The record metadata that identifies the replica. Records with different metadata are not merged.
 pub const HA_REPLICA: &str = ":replica";
@@ -83,6 +84,34 @@ impl HaLabels {
                 Some((replicas[index].clone(), part.prometheus().ok()?.clone()))
             })
             .collect()
+    }
+
+    /// Splits OTLP metrics by replica. Returns `None` if they are all from one.
+    pub(super) fn partition_otlp(&self, body: &Bytes) -> Option<Vec<OtlpPayload>> {
+        let signal = protos::Signal::Metrics;
+        if self
+            .find_only_replica(PayloadFormat::Otlp(signal), body)
+            .is_some()
+        {
+            return None;
+        }
+
+        let mut replicas = protos::resources(body).flat_map(|resource| {
+            let metrics = resource.scopes().flat_map(|scope| scope.entries());
+            let points = metrics.flat_map(|metric| Metric::new(metric).points());
+            points.map(move |point| identify_replica(self.read_attributes(resource, point)))
+        });
+        let mut indexes = HashMap::new();
+        let parts = protos::split(signal, body, protos::SplitGranularity::Item, |_| {
+            let next_index = indexes.len() as u64;
+            *indexes.entry(replicas.next()).or_insert(next_index)
+        });
+        Some(
+            parts
+                .into_iter()
+                .map(|part| OtlpPayload::plain(signal, part.items, part.body))
+                .collect(),
+        )
     }
 
     fn read_labels<'a>(&self, labels: Labels<'a>) -> Option<LabelValues<'a>> {

@@ -388,6 +388,23 @@ impl QueueSender {
         queues.len() >= QUEUES_MAX && !queues.contains_key(&(self.name(), key.clone()))
     }
 
+    /// Separates the HA replicas that a stateful processor has merged into one batch. A client's own
+    /// request is not inspected, so that it need not be decompressed.
+    fn split_ha_replicas(&self, batch: &Batch) -> Option<Vec<batch::OtlpPayload>> {
+        match &batch.payload {
+            Payload::Otlp(otlp)
+                if batch.signal() == Signal::Metrics
+                    && batch.context.held_by.is_some()
+                    && self.settings.queue.is_some() =>
+            {
+                super::HaLabels::DEFAULT
+                    .partition_otlp(&otlp.bytes().ok()?)
+                    .filter(|parts| parts.len() > 1)
+            }
+            _ => None,
+        }
+    }
+
     /// Stages an OTLP or Prometheus batch.
     async fn stage(&self, batch: &Batch, frame: &OtlpFrame) -> Result<StagedWrites, Refusal> {
         let key = QueueKey {
@@ -574,6 +591,18 @@ impl QueueSender {
 impl Consumer for QueueSender {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
+            if let Some(parts) = self.split_ha_replicas(&batch) {
+                let mut staged = StagedWrites::nothing();
+                for part in parts {
+                    let part = Batch {
+                        context: batch.context.clone(),
+                        payload: Payload::Otlp(part),
+                    };
+                    staged.add_part(self.consume(part).await?);
+                }
+                return Ok(staged);
+            }
+
             let frame = match self.family {
                 PayloadFamily::Otlp => match (&batch.payload, &self.settings.queue) {
                     (Payload::OtlpProfiles(profiles), _) => profiles.frame.clone(),

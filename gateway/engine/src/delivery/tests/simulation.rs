@@ -388,3 +388,9 @@ fn partly_rejected_request_supplies_probes() {
 fn parked_item_is_probed_again_after_an_outage() {
     clock::run(async { Simulation::new(4424).run().await });
 }
+
+/// In this run, a stateful stage merges the OTLP metrics of two HA replicas.
+#[test]
+fn merged_ha_replicas_are_separated() {
+    clock::run(async { Simulation::new(279).run().await });
+}

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use super::backend::BackendProtocol;
 use crate::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
-        StagedWrites, Tenant,
+        Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload,
+        QueueKey, Refusal, StagedWrites, Tenant,
     },
-    delivery::{Intake, QueueSender},
+    delivery::{HaLabels, Intake, QueueSender},
     ledger::ItemOutcome,
     services::Services,
 };
@@ -75,6 +75,32 @@ impl FanOut {
         Ok(())
     }
 
+    /// Stages a batch as the protocol's exporter does.
+    async fn stage(&self, sender: &QueueSender, batch: &Batch) -> Result<StagedWrites, Refusal> {
+        let key = QueueKey {
+            signal: batch.signal(),
+            tenant: batch.context.tenant.clone(),
+        };
+        match self.protocol {
+            BackendProtocol::OtlpMetrics => sender.consume(batch.clone()).await,
+            BackendProtocol::RemoteWrite => {
+                let request =
+                    PrometheusPayload::new(body(batch), protos::prometheus::Written::default());
+                let mut staged = StagedWrites::nothing();
+                for (_, part) in HaLabels::DEFAULT.partition(&request) {
+                    let items = self.protocol.decode(part.body()).len() as u64;
+                    staged.add_part(
+                        sender
+                            .stage_body(key.clone(), part.body().clone(), items)
+                            .await?,
+                    );
+                }
+                Ok(staged)
+            }
+            _ => sender.stage_body(key, body(batch), batch.items()).await,
+        }
+    }
+
     /// The ledger's count of missed items for each destination.
     fn missed_items(&self, tenant: &Tenant) -> Vec<u64> {
         let (ledger, signal) = (self.services.ledger(), self.protocol.signal());
@@ -93,17 +119,9 @@ impl FanOut {
 impl Consumer for FanOut {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let key = QueueKey {
-                signal: batch.signal(),
-                tenant: batch.context.tenant.clone(),
-            };
-            let (body, mut staged) = (body(&batch), StagedWrites::nothing());
+            let mut staged = StagedWrites::nothing();
             for sender in &self.senders {
-                staged.merge(
-                    sender
-                        .stage_body(key.clone(), body.clone(), batch.items())
-                        .await?,
-                );
+                staged.merge(self.stage(sender, &batch).await?);
             }
             Ok(staged)
         })
