@@ -52,6 +52,7 @@ class StoredTrace:
     tenant: str
     operation: str
     start: float
+    randomness: int
     # The threshold of each span ID. A crash can duplicate spans.
     thresholds: dict[bytes, int] = field(default_factory=dict)
 
@@ -68,7 +69,10 @@ class Backend(BaseHTTPRequestHandler):
         for resource in trace_service_pb2.ExportTraceServiceRequest.FromString(body).resource_spans:
             tenant = resource.resource.attributes[0].value.string_value
             for span in (span for scope in resource.scope_spans for span in scope.spans):
-                new_trace = StoredTrace(tenant, span.name.removesuffix(" query"), span.start_time_unix_nano / 1e9)
+                explicit = re.search(r"\brv:([0-9a-f]+)", span.trace_state)
+                randomness = int(explicit[1] if explicit else span.trace_id[9:].hex(), 16)
+                operation = span.name.removesuffix(" query")
+                new_trace = StoredTrace(tenant, operation, span.start_time_unix_nano / 1e9, randomness)
                 trace = STORED.setdefault(int.from_bytes(span.trace_id, "big"), new_trace)
                 (digits,) = re.findall(r"\bth:([0-9a-f]+)", span.trace_state)
                 trace.thresholds[span.span_id] = int(digits.ljust(14, "0"), 16)
@@ -220,8 +224,8 @@ def check_results(sent: Counter[tuple[str, str]], start: float) -> Iterator[tupl
     # A crash can split a trace between two nodes, which then choose slightly different thresholds.
     consistent = sum(
         list(trace.thresholds.values()) == [max(trace.thresholds.values())] * SPANS_PER_TRACE
-        and max(trace.thresholds.values()) <= trace_id % RANDOMNESS_RANGE
-        for trace_id, trace in STORED.items()
+        and max(trace.thresholds.values()) <= trace.randomness
+        for trace in STORED.values()
     )
     yield consistent >= 0.999 * len(STORED), f"{consistent} of {len(STORED)} traces are complete, with one valid threshold"
 

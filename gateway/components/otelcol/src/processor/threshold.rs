@@ -98,6 +98,13 @@ impl Randomness {
         Self(number % RANGE)
     }
 
+    /// Derives uniform randomness from any trace ID. The seed makes it independent of ring
+    /// ownership, and must not change, because journaled decisions depend on it.
+    pub(super) fn of_hashed_trace(id: &[u8; 16]) -> Self {
+        const SEED: u64 = 0x7276;
+        Self(xxhash_rust::xxh3::xxh3_64_with_seed(id, SEED) % RANGE)
+    }
+
     /// Derives randomness from a hash. The Collector decides by the inverted low 14 bits, so they
     /// become the high bits here and downstream samplers agree.
     pub(super) fn of_hash(bytes: &[u8], seed: u32) -> Self {

@@ -40,6 +40,9 @@ const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 /// Stands for [`ThresholdUpdate::Remove`]. It is not a valid threshold.
 const REMOVED_THRESHOLD: u64 = u64::MAX;
 
+/// Marks the threshold of a [`ThresholdUpdate::RaiseWithRandomness`].
+const RANDOMNESS_FLAG: u64 = 1 << 63;
+
 /// The attributes of a record, which earlier versions ignore. The field numbers are above those of
 /// telemetry records, because the `corten wal` commands decode all records alike.
 #[derive(Message)]
@@ -272,6 +275,9 @@ fn encode_thresholds(decisions: &[(TraceId, TraceDecision)]) -> Bytes {
             ThresholdUpdate::Unchanged => None,
             ThresholdUpdate::Remove => Some(REMOVED_THRESHOLD),
             ThresholdUpdate::RaiseTo(threshold) => Some(threshold.to_bits()),
+            ThresholdUpdate::RaiseWithRandomness(threshold) => {
+                Some(threshold.to_bits() | RANDOMNESS_FLAG)
+            }
         });
     let attributes = JournalAttributes {
         thresholds: thresholds.collect(),
@@ -292,8 +298,13 @@ fn decode(mut page: Bytes, thresholds: &[u64]) -> (u64, wal::Position, Decisions
         if decision.is_sampled
             && let Some(bits) = thresholds.next()
         {
-            decision.threshold = RejectionThreshold::from_bits(*bits)
-                .map_or(ThresholdUpdate::Remove, ThresholdUpdate::RaiseTo);
+            decision.threshold = match RejectionThreshold::from_bits(*bits & !RANDOMNESS_FLAG) {
+                None => ThresholdUpdate::Remove,
+                Some(threshold) if *bits & RANDOMNESS_FLAG == 0 => {
+                    ThresholdUpdate::RaiseTo(threshold)
+                }
+                Some(threshold) => ThresholdUpdate::RaiseWithRandomness(threshold),
+            };
         }
         decisions.push((id, decision));
     }
@@ -340,7 +351,7 @@ mod tests {
 
         decisions[0].1.threshold = ThresholdUpdate::Remove;
         decisions[2].1.threshold =
-            ThresholdUpdate::RaiseTo(RejectionThreshold::parse("c").unwrap());
+            ThresholdUpdate::RaiseWithRandomness(RejectionThreshold::parse("c").unwrap());
         let attributes = JournalAttributes::decode(encode_thresholds(&decisions)).unwrap();
         assert_eq!(encode(7, at(9), &decisions), stored);
         assert_eq!(decode(stored, &attributes.thresholds).2, decisions);

@@ -47,7 +47,16 @@ impl LeadSpan {
             .collect();
     }
 
+    /// Whether no consistent sampler has seen the trace. Its ID may then be biased: the
+    /// `TraceIdRatioBased` sampler of SDKs keeps low IDs and records nothing.
+    pub(super) fn needs_randomness(&self) -> bool {
+        self.randomness.is_none() && self.incoming_threshold.is_none()
+    }
+
     pub(super) fn passes(&self, id: &TraceId, threshold: RejectionThreshold) -> bool {
+        if self.needs_randomness() {
+            return threshold.keeps(Randomness::of_hashed_trace(id));
+        }
         threshold.keeps(self.randomness.unwrap_or_else(|| Randomness::of_trace(id)))
     }
 

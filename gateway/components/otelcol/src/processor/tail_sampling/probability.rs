@@ -6,7 +6,7 @@ use engine::trace_tracker::{TraceId, trace_id};
 use protos::{Signal, Span, edit::edit};
 
 use crate::processor::{
-    threshold::RejectionThreshold,
+    threshold::{Randomness, RejectionThreshold},
     tracestate::{TRACE_STATE, TraceState},
 };
 
@@ -23,21 +23,28 @@ pub(super) enum ThresholdUpdate {
     Remove,
     /// Replaces a lower or missing threshold.
     RaiseTo(RejectionThreshold),
+    /// Also records the hash of the trace ID as `ot=rv`, because the decision used it.
+    RaiseWithRandomness(RejectionThreshold),
 }
 
 impl ThresholdUpdate {
-    fn apply(self, trace_state: &str) -> String {
+    fn apply(self, id: &TraceId, trace_state: &str) -> String {
         let mut state = TraceState::parse_leniently(trace_state);
         let threshold = match self {
             Self::Unchanged => state.threshold,
             Self::Remove => None,
-            Self::RaiseTo(threshold) => state.threshold.max(Some(threshold)),
+            Self::RaiseTo(threshold) | Self::RaiseWithRandomness(threshold) => {
+                state.threshold.max(Some(threshold))
+            }
         };
         if threshold == state.threshold {
             return trace_state.to_owned();
         }
 
         state.threshold = threshold;
+        if matches!(self, Self::RaiseWithRandomness(_)) && state.randomness.is_none() {
+            state.randomness = Some(Randomness::of_hashed_trace(id));
+        }
         state.text()
     }
 }
@@ -72,7 +79,7 @@ pub(super) fn write_thresholds(
                         .get(&id)
                         .copied()
                         .unwrap_or_default()
-                        .apply(old_state);
+                        .apply(&id, old_state);
                 }
 
                 if new_state != old_state {
@@ -102,14 +109,15 @@ mod tests {
             (ThresholdUpdate::Remove, "ot=th:8,a=b", "a=b"),
             (ThresholdUpdate::Unchanged, "junk", "junk"),
         ] {
-            assert_eq!(update.apply(before), after);
+            assert_eq!(update.apply(&[1; 16], before), after);
         }
     }
 
     #[test]
     fn full_trace_state_stays_valid() {
         let members: Vec<_> = (0..32).map(|index| format!("v{index}=1")).collect();
-        let state = ThresholdUpdate::RaiseTo(threshold_for(0.5)).apply(&members.join(","));
+        let state =
+            ThresholdUpdate::RaiseTo(threshold_for(0.5)).apply(&[1; 16], &members.join(","));
         assert_eq!(
             TraceState::parse(&state).unwrap().threshold,
             Some(threshold_for(0.5))

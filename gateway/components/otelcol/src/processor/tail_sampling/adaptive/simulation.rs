@@ -121,6 +121,7 @@ impl Simulation {
         let new_span = |_| Span {
             trace_id: self.random.random::<u128>().to_be_bytes().to_vec(),
             name: name.to_owned(),
+            trace_state: "ot=th:0".to_owned(),
             status: (name == "error").then(|| Status {
                 code: 2,
                 ..Status::default()

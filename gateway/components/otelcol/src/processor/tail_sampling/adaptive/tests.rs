@@ -457,6 +457,35 @@ fn recorded_threshold_is_the_lowest_known_one() {
 }
 
 #[test]
+fn weights_hold_after_a_head_sampler_that_keeps_low_trace_ids() {
+    let mut simulation = Simulation::new(&adaptive("policy", 100));
+    for _ in 0..60 {
+        let mut spans = simulation.new_traces("key", 300.0);
+        for span in &mut spans {
+            span.trace_id[8..10].fill(0);
+            span.trace_state.clear();
+        }
+        simulation.send(spans);
+        simulation.tick();
+    }
+
+    simulation.assert_budget("", 0..60, 100.0);
+    simulation.assert_weighted_count("", 18_000);
+    for state in simulation
+        .results
+        .iter()
+        .filter_map(|span| span.trace_state.as_deref())
+    {
+        let (randomness, threshold) = state
+            .strip_prefix("ot=rv:")
+            .unwrap()
+            .split_once(";th:")
+            .unwrap();
+        assert!(randomness >= threshold, "{state}");
+    }
+}
+
+#[test]
 fn explicit_randomness_replaces_the_trace_id() {
     let mut simulation =
         Simulation::new(&format!("record_probability = true\n{}", quarter("policy")));

@@ -132,10 +132,12 @@ impl SamplingPolicies {
             }
         }
 
-        if summary.lead.passes(id, lowest) {
-            ThresholdUpdate::RaiseTo(lowest)
-        } else {
+        if !summary.lead.passes(id, lowest) {
             ThresholdUpdate::Remove
+        } else if summary.lead.needs_randomness() {
+            ThresholdUpdate::RaiseWithRandomness(lowest)
+        } else {
+            ThresholdUpdate::RaiseTo(lowest)
         }
     }
 }

@@ -110,6 +110,8 @@ impl Fixture {
             trace_id.extend(trace.unsigned_abs().to_be_bytes());
             protos::otlp::trace::v1::Span {
                 trace_id,
+                // Makes the trace ID the source of randomness.
+                trace_state: "ot=th:0".to_owned(),
                 status: Some(Status {
                     code,
                     ..Status::default()
