@@ -53,7 +53,11 @@ impl SpanBacklog {
 impl Consumer for SpanBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let staged = self.queues.stage_as_it_came(&batch).await?;
+            let mut staged = self.queues.stage_as_it_came(&batch).await?;
+            for (_, record) in &mut staged.appends {
+                // Sampling rates must follow the simulated clock of `corten test`.
+                record.accepted_at = common::clock::now();
+            }
             self.recent().add(batch.payload.otlp()?);
             Ok(staged)
         })

@@ -2,8 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, UNIX_EPOCH},
+    sync::{Arc, Mutex, MutexGuard, Once, PoisonError},
+    time::Duration,
 };
 
 use engine::batch::Tenant;
@@ -86,6 +86,17 @@ impl TenantBudget {
             .get()
             .and_then(|log| log.readers(self.common.ctx.id()));
 
+        if peers > 0 && readers.is_none() && self.common.sharing.is_none() {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    component = %self.common.ctx.id(),
+                    "each node spends an equal part of the adaptive budget; enable clustering in \
+                     this component, unless traces are already sharded by trace ID"
+                );
+            });
+        }
+
         let mut sampler = lock(&self.sampler);
         sampler.set_context(BudgetContext {
             spans_per_second: services
@@ -93,7 +104,7 @@ impl TenantBudget {
                 .limits(&self.tenant)
                 .sampled_spans_per_second,
             nodes: readers.unwrap_or(peers + 1),
-            now: UNIX_EPOCH.elapsed().unwrap_or_default(),
+            now: Duration::from_nanos(common::clock::nanoseconds()),
         });
         sampler
     }
