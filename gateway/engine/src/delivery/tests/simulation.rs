@@ -394,3 +394,9 @@ fn parked_item_is_probed_again_after_an_outage() {
 fn merged_ha_replicas_are_separated() {
     clock::run(async { Simulation::new(279).run().await });
 }
+
+/// In this run, only another part of a split request shows that its older samples were overtaken.
+#[test]
+fn overtaken_samples_of_a_split_request_are_kept() {
+    clock::run(async { Simulation::new(3063).run().await });
+}

@@ -170,7 +170,13 @@ impl RequestProgress {
             return true;
         }
         let sample = |item: u64| samples.get(item as usize);
-        let accepted = verified.iter().flat_map(|sub| self.items(&sub.range));
+        // The request may have been split before the rejection, so all its parts count.
+        let lost: HashSet<u64> = self
+            .losses
+            .iter()
+            .flat_map(|loss| self.items(&loss.range))
+            .collect();
+        let accepted = (0..samples.len() as u64).filter(|item| !lost.contains(item));
         let accepted: HashSet<u64> = accepted
             .filter_map(|item| Some(sample(item)?.series))
             .collect();
