@@ -32,7 +32,7 @@ const MIMIR_RATE_LIMIT: &str = "the request has been rejected because the tenant
 const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
 
 /// The series of the elected and the standby replica of an HA pair.
-pub(super) const HA_REPLICAS: [Range<u32>; 2] = [40..42, 42..44];
+pub(super) const HA_REPLICAS: [Range<u32>; 2] = [400_000..400_002, 400_002..400_004];
 
 /// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
