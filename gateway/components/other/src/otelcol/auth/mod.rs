@@ -1,3 +1,0 @@
-//! Authenticators for receivers.
-
-pub mod oidc;

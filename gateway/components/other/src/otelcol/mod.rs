@@ -1,3 +1,0 @@
-//! The `otelcol` components that share code with the `tenancy` block.
-
-pub mod auth;

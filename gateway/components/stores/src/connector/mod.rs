@@ -1,3 +1,0 @@
-//! The `otelcol.connector.*` components.
-
-pub(crate) mod failover;
