@@ -22,28 +22,30 @@ pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
 });
 
 /// The table of each component crate.
-fn families() -> [&'static [Definition]; 8] {
+fn families() -> [&'static [Definition]; 10] {
     [
+        config::table::TABLE,
         discovery::table::TABLE,
         loki::table::TABLE,
-        otelcol::table::TABLE,
-        other::table::TABLE,
-        prometheus::table::TABLE,
+        otelcol_exporters::table::TABLE,
+        otelcol_extensions::table::TABLE,
+        otelcol_processors::table::TABLE,
+        otelcol_receivers::table::TABLE,
+        prometheus_integrations::table::TABLE,
+        prometheus_pipeline::table::TABLE,
         pyroscope::table::TABLE,
-        scrapers::table::TABLE,
-        stores::table::TABLE,
     ]
 }
 
 /// Formats a batch as text for live debugging.
 pub fn describe(batch: &Batch) -> String {
     match &batch.payload {
-        Payload::Otlp(otlp) => otelcol::exporter::debug::describe(otlp),
+        Payload::Otlp(otlp) => otelcol_exporters::exporter::debug::describe(otlp),
         Payload::OtlpProfiles(profiles) => {
             const LINES_MAX: usize = 2000;
-            otelcol::exporter::debug::describe_profiles(&profiles.body, LINES_MAX)
+            otelcol_exporters::exporter::debug::describe_profiles(&profiles.body, LINES_MAX)
         }
-        Payload::Prometheus(series) => prometheus::describe(series),
+        Payload::Prometheus(series) => prometheus_pipeline::describe(series),
         Payload::Loki(loki) => loki::describe(loki),
         Payload::Pyroscope(profiles) => pyroscope::describe(profiles),
     }
@@ -59,16 +61,17 @@ mod tests {
     const SHARED: &[&str] = &["lib", "mod"];
 
     /// Component directories and their name prefixes.
-    const FOLDERS: [(&str, &str); 9] = [
+    const FOLDERS: [(&str, &str); 10] = [
+        ("components/config/src", ""),
         ("components/discovery/src", "discovery."),
-        ("components/discovery/src/local", "local."),
         ("components/loki/src", "loki."),
-        ("components/otelcol/src", "otelcol."),
-        ("components/other/src", ""),
-        ("components/prometheus/src", "prometheus."),
+        ("components/otelcol/exporters/src", "otelcol."),
+        ("components/otelcol/extensions/src", "otelcol."),
+        ("components/otelcol/processors/src", "otelcol."),
+        ("components/otelcol/receivers/src", "otelcol."),
+        ("components/prometheus/integrations/src", "prometheus."),
+        ("components/prometheus/pipeline/src", "prometheus."),
         ("components/pyroscope/src", "pyroscope."),
-        ("components/scrapers/src", "otelcol."),
-        ("components/stores/src", "otelcol."),
     ];
 
     #[test]
@@ -77,14 +80,16 @@ mod tests {
             let names: Vec<&str> = family.iter().map(|row| row.name).collect();
             assert!(names.is_sorted(), "{names:?}");
         }
-        let mut files = Vec::new();
         for (folder, prefix) in FOLDERS {
             let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-            walk(&folder, prefix, &mut files);
-        }
-        for file in files {
-            let has_row = TABLE.iter().any(|row| row.name == file);
-            assert!(has_row, "{file} has no row");
+            let mut files = Vec::new();
+            walk(&folder, "", &mut files);
+            for file in files {
+                let has_row = TABLE
+                    .iter()
+                    .any(|row| row.name.trim_start_matches(prefix) == file);
+                assert!(has_row, "{file} in {} has no row", folder.display());
+            }
         }
         for row in TABLE.iter() {
             (row.arguments)();
@@ -109,10 +114,7 @@ mod tests {
             let path = entry.unwrap().path();
             let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
             if path.is_dir() {
-                let has_own_prefix = FOLDERS.iter().any(|(listed, _)| path.ends_with(listed));
-                if !has_own_prefix {
-                    walk(&path, &format!("{prefix}{stem}."), files);
-                }
+                walk(&path, &format!("{prefix}{stem}."), files);
             } else if path.extension().is_some_and(|kind| kind == "rs")
                 && !SHARED.contains(&stem.as_str())
             {

@@ -5,7 +5,7 @@ pub(crate) mod text;
 use std::sync::Arc;
 
 use loki::LogsReceiver;
-use prometheus::MetricsReceiver;
+use prometheus_pipeline::MetricsReceiver;
 use pyroscope::ProfilesReceiver;
 use syntax::{FromValue, Value};
 

@@ -8,9 +8,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use super::{
     CommandError,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ::convert::{CollectorOptions, Diagnostic, DiagnosticLevel};
-use common::files::Glob;
+use support::files::Glob;
 use syntax::SourceFile;
 
 use super::{CommandError, collector_sources, fail, sources::ConfigSources, write_out};

@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use otelcol::statements::pattern;
+use otelcol_shared::statements::pattern;
 use ottl::{
     ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, ErrorMode, EvalError,
     StatementError, StatementSequence,

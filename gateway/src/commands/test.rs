@@ -16,10 +16,10 @@ use std::{
     process::ExitCode,
 };
 
+use otelcol_shared::statements::pattern;
 use tokio::time::Instant;
 
 pub use self::trial::run_trial;
-use otelcol::statements::pattern;
 
 use self::{file::TestFile, report::TestResult};
 use super::{CommandError, write_out};

@@ -11,13 +11,13 @@
 use std::{num::NonZeroU64, sync::Arc};
 
 use bytes::Bytes;
-use common::{clock, labels::read as read_labels};
 use jiff::Timestamp;
 use protos::{
     Budget, count_items, json,
     prometheus::{LabelSet, Metadata, SeriesWriter, exposition},
 };
 use serde_json::{Value, json};
+use support::{clock, labels::read as read_labels};
 
 use super::TelemetryFamily;
 use crate::batch::{
@@ -318,7 +318,7 @@ pub(crate) fn compare(
     }
     let is_series = |payload: &Payload| matches!(payload, Payload::Prometheus(_));
     if came.iter().any(is_series) {
-        let expected = prometheus::echo::samples(samples(expected, UNTOLD)?.body());
+        let expected = prometheus_pipeline::echo::samples(samples(expected, UNTOLD)?.body());
         let is_timed = expected.iter().any(|(_, time)| *time != UNTOLD);
         let write = |(text, time): (String, i64)| {
             if is_timed && time != UNTOLD {
@@ -328,7 +328,7 @@ pub(crate) fn compare(
             }
         };
         let came = came.iter().filter_map(|payload| payload.prometheus().ok());
-        let came = came.flat_map(|series| prometheus::echo::samples(series.body()));
+        let came = came.flat_map(|series| prometheus_pipeline::echo::samples(series.body()));
         return Ok(OutputComparison::Items {
             came: came.map(write).collect(),
             expected: expected.into_iter().map(write).collect(),
@@ -432,7 +432,7 @@ pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
     let lines = match payload {
         Payload::Loki(_) => items(payload, DisplayedFields::WHOLE),
         Payload::Prometheus(series) => {
-            let samples = prometheus::echo::samples(series.body()).into_iter();
+            let samples = prometheus_pipeline::echo::samples(series.body()).into_iter();
             // This pattern identifies histograms.
             let plain =
                 samples.filter(|(text, _)| !(text.contains(" count ") && text.contains(" sum ")));
@@ -465,7 +465,7 @@ pub(crate) fn items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
             lines.collect()
         }
         Payload::Prometheus(series) => {
-            let samples = prometheus::echo::samples(series.body()).into_iter();
+            let samples = prometheus_pipeline::echo::samples(series.body()).into_iter();
             samples.map(|(text, _)| text).collect()
         }
         Payload::Otlp(otlp) => otlp_items(otlp, shown).unwrap_or_default(),

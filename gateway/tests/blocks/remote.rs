@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing,
 };
-use other::remotecfg::messages::{
+use config::remotecfg::messages::{
     ConfigStatus, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
     UnregisterCollectorRequest,
 };

@@ -10,7 +10,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::clock;
 use corten::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, LabeledProfile, Labels, LokiEntry,
@@ -25,6 +24,7 @@ use protos::{
     prometheus::{LabelSet, SeriesWriter},
 };
 use serde_json::{Value, json};
+use support::clock;
 
 use crate::{
     example::ReferenceExample,

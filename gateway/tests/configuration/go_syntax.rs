@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use common::template::Template;
+use gocompat::template::Template;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use stanza::{LogEntry, OperatorPipeline, PipelineState};

@@ -224,12 +224,21 @@ fn named(text: &str) -> BTreeSet<String> {
 fn log_level_applies_to_every_crate_that_logs() {
     let gateway = Path::new(env!("CARGO_MANIFEST_DIR"));
     let filter = fs::read_to_string(gateway.join("engine/src/telemetry/logs.rs")).unwrap();
-    for parent in [".", "components", "libs"] {
+    for parent in [
+        ".",
+        "components",
+        "components/otelcol",
+        "components/prometheus",
+        "libs",
+    ] {
         for entry in fs::read_dir(gateway.join(parent)).unwrap() {
             let entry = entry.unwrap();
             let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap_or_default();
             if manifest.contains("\ntracing") {
-                let name = format!("\"{}\"", entry.file_name().display());
+                let name = manifest
+                    .lines()
+                    .find_map(|line| line.strip_prefix("name = "));
+                let name = name.unwrap().replace('-', "_");
                 assert!(filter.contains(&name), "add {name} to OWN in logs.rs");
             }
         }

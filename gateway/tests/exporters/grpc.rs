@@ -8,7 +8,7 @@ use corten::{
     delivery::{DeliveryVerdict, Destination},
 };
 use http::Version;
-use otelcol::exporter::otlp;
+use otelcol_exporters::exporter::otlp;
 use protos::{Signal, response::PartialSuccess, status};
 use test_support::free_address;
 use tonic::{Code, Status};

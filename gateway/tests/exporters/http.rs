@@ -8,7 +8,7 @@ use corten::{
     delivery::{DeliveryVerdict, Destination, ExportRequest},
 };
 use http::Version;
-use otelcol::exporter::otlphttp;
+use otelcol_exporters::exporter::otlphttp;
 use protos::{Signal, otlp::Message, response::PartialSuccess};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -11,10 +11,8 @@ use corten::{
     },
 };
 use http::{HeaderMap, Version};
-use otelcol::{
-    AuthHandler, ClientAuth, ClientAuthError,
-    exporter::{otlp, otlphttp},
-};
+use otelcol_exporters::exporter::{otlp, otlphttp};
+use otelcol_shared::{AuthHandler, ClientAuth, ClientAuthError};
 use protos::Signal;
 use syntax::{Object, ToValue};
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use config::{import, remote};
 use corten::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryBudget, OtlpPayload, Payload, Refusal,
@@ -19,7 +20,6 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
-use other::{import, remote};
 use protos::Signal;
 use syntax::SourceFile;
 use tokio::time::Instant;

@@ -16,12 +16,10 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
-use otelcol::{
-    auth::{basic, bearer, headers},
-    exporter::debug,
-    processor::{batch, memory_limiter},
-    receiver::{jaeger, otlp},
-};
+use otelcol_exporters::exporter::debug;
+use otelcol_extensions::auth::{basic, bearer, headers};
+use otelcol_processors::processor::{batch, memory_limiter};
+use otelcol_receivers::receiver::{jaeger, otlp};
 use protos::Signal;
 use syntax::SourceFile;
 use test_support::free_address;
@@ -38,7 +36,7 @@ static TABLE: &[Definition] = &[
     Definition::component::<memory_limiter::Component>("otelcol.processor.memory_limiter", STABLE),
     Definition::component::<jaeger::Component>("otelcol.receiver.jaeger", STABLE),
     Definition::component::<otlp::Component>("otelcol.receiver.otlp", STABLE),
-    Definition::block::<other::tenancy::Component>("tenancy", STABLE),
+    Definition::block::<config::tenancy::Component>("tenancy", STABLE),
     Definition::component::<TestSink>("test.sink", STABLE),
 ];
 

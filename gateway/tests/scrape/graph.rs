@@ -12,12 +12,13 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
-use otelcol::{exporter::prometheus as from_otlp, receiver::prometheus as to_otlp};
-use prometheus::{
-    MetricsReceiver, ReceiverExports,
+use otelcol_exporters::exporter::prometheus as from_otlp;
+use otelcol_receivers::receiver::prometheus as to_otlp;
+use prometheus_integrations::{
     exporter::{self, ExporterComponent},
-    operator, relabel, scrape,
+    operator,
 };
+use prometheus_pipeline::{MetricsReceiver, ReceiverExports, relabel, scrape};
 use protos::prometheus::{is_stale, series};
 use syntax::SourceFile;
 use tokio::task::JoinSet;

@@ -4,13 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, header};
-use tokio::time::{Instant, error::Elapsed};
-
-use crate::{
+use support::{
     blocks::http_client::{HttpClient, RequestError},
     json_size::{VALUE_BYTES, parsed_size},
     response_memory::ResponseCharge,
 };
+use tokio::time::{Instant, error::Elapsed};
 
 /// Maximum size of a response. The largest are Pub/Sub's, with 10 MiB of messages in base64.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -148,9 +147,11 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use engine::batch::MemoryBudget;
+    use support::{
+        blocks::http_client::HttpClientArguments, response_memory, testing::mock_server,
+    };
 
     use super::*;
-    use crate::{blocks::http_client::HttpClientArguments, response_memory, testing::mock_server};
 
     fn delay(status: u16, after: &str, body: &'static str, retries: u32) -> Option<u64> {
         let response = Response::builder()

@@ -22,9 +22,8 @@ use http::{
 use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use support::blocks::http_client::{HttpClientArguments, HttpClientError};
 use syntax::Secret;
-
-use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// Timeout for token requests.
 const TIMEOUT: Duration = Duration::from_secs(10);

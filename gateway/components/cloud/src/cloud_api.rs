@@ -9,12 +9,11 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use crate::{
-    api_request, azure,
-    blocks::http_client::{HttpClient, HttpClientArguments, HttpClientError, RequestError},
-    google,
+use support::blocks::http_client::{
+    HttpClient, HttpClientArguments, HttpClientError, RequestError,
 };
+
+use crate::{api_request, azure, google};
 
 /// Maximum length of a server's message in an error, in characters.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -247,8 +246,9 @@ pub(crate) fn with_query(url: &str, parameters: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use support::testing::mock_server;
+
     use super::*;
-    use crate::testing::mock_server;
 
     async fn count_pages(responses: &[(u16, &str)]) -> Result<usize, CloudApiError> {
         let responses = responses

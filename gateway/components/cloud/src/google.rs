@@ -18,9 +18,8 @@ use http_body_util::Full;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
+use support::blocks::http_client::{HttpClientArguments, HttpClientError};
 use syntax::Secret;
-
-use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// The credentials file that `gcloud` writes, relative to the home directory.
 const DEFAULT_CREDENTIALS_FILE: &str = ".config/gcloud/application_default_credentials.json";
@@ -545,7 +544,7 @@ mod tests {
             json!({"accessToken": "account", "expireTime": "2100-01-01T00:00:00Z"}),
         ];
         let responses = responses.map(|body| (200, body.to_string())).to_vec();
-        let url = format!("http://{}/", crate::testing::mock_server(responses).await);
+        let url = format!("http://{}/", support::testing::mock_server(responses).await);
         let file = json!({
             "type": "impersonated_service_account",
             "service_account_impersonation_url": url,
@@ -573,7 +572,7 @@ mod tests {
             let token = json!({"access_token": format!("t{seconds}"), "expires_in": seconds});
             (200, token.to_string())
         });
-        let address = crate::testing::mock_server(bodies.to_vec())
+        let address = support::testing::mock_server(bodies.to_vec())
             .await
             .to_string();
         let variable = |name: &str| (name == "GCE_METADATA_HOST").then(|| address.clone());

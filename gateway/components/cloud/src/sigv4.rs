@@ -15,9 +15,9 @@ use aws_credential_types::Credentials;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use engine::boxed;
 use http::{HeaderMap, Uri};
+use support::ArgumentError;
 use syntax::Secret;
 
-use crate::ArgumentError;
 pub use api::{AwsEndpoint, AwsStatusError};
 use cache::CredentialCache;
 pub use error::{AwsError, Sigv4Error};

@@ -13,7 +13,6 @@
 
 use std::sync::Arc;
 
-use common::blocks::server_tls::AdminTlsBlock;
 use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext},
     net::{
@@ -21,6 +20,7 @@ use engine::{
         tls::ServerTls,
     },
 };
+use support::blocks::server_tls::AdminTlsBlock;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 

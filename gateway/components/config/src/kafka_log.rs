@@ -12,14 +12,14 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, ArgumentWarning, kafka::check_brokers};
 use engine::graph::{self, ComponentContext, ComponentError};
 use kafka::{IDLE_TIMEOUT, sasl::SaslMechanism};
 use kafka_log::{KafkaLog, KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
-use otelcol::{
-    exporter::blocks::ClientTlsBlock,
+use otelcol_shared::{
+    blocks::ClientTlsBlock,
     kafka::{AuthenticationBlock, access, tls_warnings},
 };
+use support::{ArgumentError, ArgumentWarning, kafka::check_brokers};
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 

@@ -10,12 +10,12 @@
 
 use std::sync::Arc;
 
-use common::receivers::loki::{LogsReceiver, fanout};
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload, LokiStream, Payload},
     graph::{self, ComponentContext, ComponentError},
     telemetry::{InternalLogLine, LogFormat, LogLevel, LogSettings, LogSubscription, SERVICE_NAME},
 };
+use support::receivers::loki::{LogsReceiver, fanout};
 use tokio_util::sync::CancellationToken;
 
 use crate::self_telemetry::SelfTelemetryForwarder;

@@ -19,13 +19,13 @@ mod poller;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, url},
-};
 use engine::{
     graph::{self, ComponentContext, ComponentError, Health},
     services::RemoteGraphHandle,
+};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, url},
 };
 use tokio_util::sync::CancellationToken;
 

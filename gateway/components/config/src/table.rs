@@ -1,20 +1,11 @@
-//! Registry of the components and configuration blocks in this crate.
+//! The registry of this crate's components.
 
-use engine::graph::{self, Definition, Stability, block, component};
+use engine::graph::{self, Definition, Stability, block};
 
-use crate::{
-    faro, http, import, livedebugging, logging, mimir, remote, remotecfg, tenancy, tracing,
-};
+use crate::{http, import, livedebugging, logging, remote, remotecfg, tenancy, tracing};
 
-/// The definition of each component and configuration block.
+/// One definition per component.
 pub static TABLE: &[Definition] = &[
-    #[cfg(feature = "mysql")]
-    component::<crate::database_observability::mysql::Component>("database_observability.mysql"),
-    #[cfg(feature = "postgres")]
-    component::<crate::database_observability::postgres::Component>(
-        "database_observability.postgres",
-    ),
-    component::<faro::receiver::Component>("faro.receiver"),
     block::<http::Component>("http"),
     import::<import::file::Component>("import.file").serves_in_tests(),
     import::<import::git::Component>("import.git"),
@@ -24,12 +15,6 @@ pub static TABLE: &[Definition] = &[
     block::<crate::kafka_log::Component>("kafka_log"),
     block::<livedebugging::Component>("livedebugging"),
     block::<logging::Component>("logging"),
-    Definition::component::<mimir::alerts::kubernetes::Component>(
-        "mimir.alerts.kubernetes",
-        Stability::Experimental,
-    ),
-    component::<mimir::rules::kubernetes::Component>("mimir.rules.kubernetes"),
-    component::<crate::otelcol::auth::oidc::Component>("otelcol.auth.oidc"),
     fetching::<remote::http::Component>("remote.http"),
     fetching::<remote::kubernetes::configmap::Component>("remote.kubernetes.configmap"),
     fetching::<remote::kubernetes::secret::Component>("remote.kubernetes.secret"),

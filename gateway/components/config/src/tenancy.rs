@@ -29,8 +29,8 @@
 
 mod credentials;
 mod delegates;
-pub(crate) mod jwks;
-pub(crate) mod jwt;
+pub mod jwks;
+pub mod jwt;
 mod last_valid;
 mod limits;
 mod mapping;
@@ -39,13 +39,13 @@ mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::Tenant,
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health, TenantRole},
     tenancy::{CredentialVerifier, LimitTable, NamePatterns, TenantPolicy},
 };
 use futures::future::join_all;
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
 use self::{

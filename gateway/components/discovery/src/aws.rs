@@ -35,8 +35,8 @@ mod tests;
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::{discovery::Target, graph::ComponentError};
+use support::ArgumentError;
 
 pub use self::client::AwsAccount;
 pub(crate) use self::{

@@ -26,7 +26,7 @@ pub use arguments::Arguments;
 
 use std::time::Duration;
 
-use common::{
+use cloud::{
     azure::{AzureEnvironment, ResourceId, ResourceManager},
     cloud_api::CloudApiError,
 };

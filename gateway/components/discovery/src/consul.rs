@@ -9,14 +9,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Uri;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{
@@ -325,7 +325,7 @@ fn health(checks: &Value) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -16,15 +16,15 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClientArguments, TlsConfig},
-};
 use engine::{
     discovery::{Target, join_host_port, sanitize},
     graph::ComponentError,
 };
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClientArguments, TlsConfig},
+};
 use syntax::Secret;
 
 use super::{
@@ -214,8 +214,8 @@ impl ConsulAgentDiscovery {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, mock_server};
     use serde_json::json;
+    use support::testing::{decode, mock_server};
 
     use super::*;
 

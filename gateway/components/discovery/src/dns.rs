@@ -13,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, component_metrics::counter};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
@@ -21,6 +20,7 @@ use engine::{
 };
 use hickory_resolver::proto::rr::{RData, RecordType};
 use prometheus_client::metrics::counter::Counter;
+use support::{ArgumentError, component_metrics::counter};
 use tokio_util::sync::CancellationToken;
 
 use super::{

@@ -11,12 +11,12 @@ mod labels;
 use std::{collections::HashMap, time::Duration};
 
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use common::{
+use engine::{discovery::Target, graph::ComponentError, net::dial::sentence};
+use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     docker::{DockerHost, unused},
 };
-use engine::{discovery::Target, graph::ComponentError, net::dial::sentence};
 
 use super::source::{PollingDiscovery, TargetSource};
 

@@ -14,11 +14,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{DockerHost, unused},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target},
     graph::ComponentError,
@@ -26,6 +21,11 @@ use engine::{
 use http_body_util::{BodyExt, Limited};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    docker::{DockerHost, unused},
+};
 
 use super::{
     docker::DockerFilter,

@@ -21,12 +21,13 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, cloud_api::PageTokens};
+use cloud::cloud_api::PageTokens;
 use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
 };
 use serde_json::Value;
+use support::ArgumentError;
 
 use super::{
     aws::{AwsAccount, AwsClient, AwsService, AwsSession},

@@ -10,13 +10,13 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{PrefixedLabels, below, fetch, text},

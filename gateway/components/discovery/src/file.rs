@@ -19,17 +19,17 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    component_metrics::counter,
-    files::Glob,
-    watch::{ChangeDetector, PathWatcher},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, SourceLabel, Target, parse_json, parse_yaml},
     graph::{self, ComponentContext, ComponentError},
 };
 use prometheus_client::metrics::counter::Counter;
+use support::{
+    ArgumentError,
+    component_metrics::counter,
+    files::Glob,
+    watch::{ChangeDetector, PathWatcher},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{

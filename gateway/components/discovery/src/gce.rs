@@ -20,15 +20,13 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    cloud_api::{CloudApiClient, escape},
-};
+use cloud::cloud_api::{CloudApiClient, escape};
 use engine::{
     discovery::{Target, sanitize},
     graph::ComponentError,
 };
 use serde_json::Value;
+use support::ArgumentError;
 
 use crate::{
     json::{PrefixedLabels, first_text, joined, list, text},

@@ -15,16 +15,16 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{Target, sanitize},
     graph::ComponentError,
 };
 use http::Uri;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{PrefixedLabels, array, list, read, text},

@@ -9,15 +9,15 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, SourceLabel, Target, parse_json},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::source::{PollingDiscovery, TargetSource};
 
@@ -173,9 +173,9 @@ mod tests {
             ("ftp://h", "must start with http"),
         ] {
             let text = format!("url = {url:?}");
-            let said = common::testing::warnings::<Arguments>(&text);
+            let said = support::testing::warnings::<Arguments>(&text);
             assert!(said[0].contains(why), "{said:?}");
-            let server = HttpDiscovery::new(common::testing::decode(&text).unwrap()).unwrap();
+            let server = HttpDiscovery::new(support::testing::decode(&text).unwrap()).unwrap();
             assert!(server.url.unwrap_err().to_string().contains(why));
         }
     }

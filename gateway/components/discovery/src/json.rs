@@ -2,13 +2,14 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use common::{blocks::http_client::HttpClient, cloud_api::escape};
+use cloud::cloud_api::escape;
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize},
     graph::{ComponentError, ErrorContext},
 };
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::Value;
+use support::blocks::http_client::HttpClient;
 
 /// Where providers describe the cause in an error response.
 const ERROR_POINTERS: [&str; 9] = [

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{api_request, blocks::http_client::HttpClient, response_memory};
+use cloud::api_request;
 use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use serde_json::Value;
+use support::{blocks::http_client::HttpClient, response_memory};
 
 use super::json::{array, below, read};
 

@@ -9,14 +9,14 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    kubernetes::{pod::CachedPod, pod_object::PodObject, watch::Cacheable},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
+use kubernetes::{pod::CachedPod, pod_object::PodObject, watch::Cacheable};
 use serde::Deserialize;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{below, fetch},

@@ -20,19 +20,16 @@ mod search;
 
 use std::sync::Arc;
 
-use common::{
-    ArgumentError,
-    component_metrics::counter,
-    kubernetes::{
-        ServerArguments,
-        watch::{WatchEventCounters, WatchSelector},
-    },
-};
 use engine::graph::{self, ComponentContext, ComponentError};
+use kubernetes::{
+    ServerArguments,
+    watch::{WatchEventCounters, WatchSelector},
+};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
 };
+use support::{ArgumentError, component_metrics::counter};
 use tokio_util::sync::CancellationToken;
 
 use super::{Exports, finder::DiscoveryState};
@@ -248,7 +245,7 @@ struct EventLabels {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::warnings;
+    use support::testing::warnings;
 
     use super::*;
 

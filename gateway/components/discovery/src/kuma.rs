@@ -11,16 +11,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target},
     graph::ComponentError,
 };
 use http::{Request, StatusCode, Uri, header};
 use serde_json::{Value, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 use syntax::stdlib::{Environment, System};
 use tokio::sync::Mutex;
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use common::cloud_api::PageTokens;
+use cloud::cloud_api::PageTokens;
 use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,

@@ -11,13 +11,13 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::{Value, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{PrefixedLabels, index, list, strings, text},

@@ -11,10 +11,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target},
     graph::ComponentError,
@@ -22,6 +18,10 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Request, Uri, header};
 use rand::seq::IndexedRandom;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{PrefixedLabels, array, below, fetch, joined, list, text},

@@ -23,16 +23,16 @@ mod session;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{Target, sanitize},
     graph::ComponentError,
 };
 use futures::future::try_join_all;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use self::{identity::OciIdentity, session::OciSession};
 use super::{

@@ -24,12 +24,12 @@ use std::{
     time::Duration,
 };
 
-use common::{
+use engine::{discovery::Target, graph::ComponentError};
+use serde_json::Value;
+use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig},
 };
-use engine::{discovery::Target, graph::ComponentError};
-use serde_json::Value;
 
 use self::{credentials::KeystoneCredentials, session::OpenStackSession};
 use super::{

@@ -14,9 +14,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{self, HttpClient, HttpClientArguments},
+use cloud::{
     cloud_api::PageTokens,
     sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer},
 };
@@ -26,6 +24,10 @@ use engine::{
 };
 use http::Uri;
 use serde_json::{Value, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{self, HttpClient, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{
@@ -182,7 +184,7 @@ impl OutscaleDiscovery {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, mock_server};
+    use support::testing::{decode, mock_server};
 
     use super::*;
 

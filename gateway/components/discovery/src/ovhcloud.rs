@@ -16,15 +16,15 @@ mod labels;
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{self, HttpClient, HttpClientArguments},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use futures::future::try_join_all;
 use http::Uri;
 use serde_json::Value;
 use sha1::{Digest, Sha1};
+use support::{
+    ArgumentError,
+    blocks::http_client::{self, HttpClient, HttpClientArguments},
+};
 use syntax::Secret;
 use tokio::time::Instant;
 use url::form_urlencoded::byte_serialize;

@@ -17,9 +17,9 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{discovery::Target, graph::ComponentError};
 use regex::Regex;
+use support::ArgumentError;
 
 use super::source::{PollingDiscovery, TargetSource};
 

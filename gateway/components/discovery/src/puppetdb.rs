@@ -13,16 +13,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target, sanitize},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::{Value, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use super::{
     json::{PrefixedLabels, array, below, joined, list, read, text},

@@ -16,13 +16,13 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use common::blocks::rule::{self, RuleBlock};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
     relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::LabelSet;
+use support::blocks::rule::{self, RuleBlock};
 
 /// Arguments of `discovery.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::{ArgumentError, blocks::http_client::HttpClientArguments};
+use support::{ArgumentError, blocks::http_client::HttpClientArguments};
 
 pub(super) fn positive(name: &'static str, value: Duration) -> Result<(), ArgumentError> {
     if value.is_zero() {

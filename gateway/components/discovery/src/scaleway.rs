@@ -14,11 +14,11 @@ mod instance;
 
 use std::time::Duration;
 
-use common::{
+use engine::{discovery::Target, graph::ComponentError};
+use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
 };
-use engine::{discovery::Target, graph::ComponentError};
 use syntax::Secret;
 
 use super::{

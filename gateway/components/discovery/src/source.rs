@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{api_request::with_timeout, component_metrics::counter, response_memory};
+use cloud::api_request::with_timeout;
 use engine::{
     batch::MemoryBudget,
     discovery::Target,
@@ -10,6 +10,7 @@ use engine::{
 };
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
+use support::{component_metrics::counter, response_memory};
 use tokio_util::sync::CancellationToken;
 
 use super::{

@@ -17,16 +17,16 @@ mod service_account;
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    cloud_api::escape,
-};
+use cloud::cloud_api::escape;
 use engine::{
     discovery::{Target, sanitize},
     graph::ComponentError,
 };
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 use self::service_account::ServiceAccount;
 use super::{
@@ -174,8 +174,8 @@ impl TargetSource for StackitDiscovery {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use serde_json::json;
+    use support::testing::decode;
 
     use super::*;
 

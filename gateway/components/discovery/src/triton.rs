@@ -11,13 +11,13 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{self, HttpClient, HttpClientArguments, TlsConfig},
-};
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{self, HttpClient, HttpClientArguments, TlsConfig},
+};
 
 use super::{
     json::{PrefixedLabels, array, below, read, strings, text},

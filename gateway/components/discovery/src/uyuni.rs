@@ -14,12 +14,12 @@ mod xmlrpc;
 
 use std::time::Duration;
 
-use common::{
+use engine::{discovery::Target, graph::ComponentError};
+use serde_json::{Value, json};
+use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
 };
-use engine::{discovery::Target, graph::ComponentError};
-use serde_json::{Value, json};
 use syntax::Secret;
 use tokio::{sync::Mutex, time::Instant};
 

@@ -13,10 +13,10 @@
 
 use std::time::Duration;
 
-use common::blocks::http_client::HttpClient;
 use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
+use support::blocks::http_client::HttpClient;
 
 use super::{
     digitalocean::Arguments,

@@ -9,12 +9,12 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     discovery::{TARGETS_MAX, Target},
     graph::{ComponentError, ErrorContext},
 };
 use serde_json::Value;
+use support::ArgumentError;
 use tokio::sync::Mutex;
 
 use self::session::{ZooKeeperError, ZooKeeperSession};

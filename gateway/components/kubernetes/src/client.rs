@@ -19,10 +19,10 @@ use kube::{
     client::{Body, ClientBuilder},
     config::{KubeConfigOptions, Kubeconfig},
 };
+use support::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 use tower::{Layer, Service};
 
 use super::{AccessError, KubeconfigError, kubeconfig};
-use crate::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 
 /// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
@@ -45,7 +45,7 @@ pub enum ApiServerConfig {
 
 /// Identifies an API server and its credentials, so that connections can be shared.
 #[derive(Debug, PartialEq)]
-pub(super) enum ConnectionKey {
+pub(crate) enum ConnectionKey {
     Server(Uri, Box<HttpClientArguments>),
     File(String, Option<Vec<u8>>),
     Pod,
@@ -68,7 +68,7 @@ impl ApiServerConfig {
     }
 
     /// Equal origins connect to the same server as the same user.
-    pub(super) fn origin(&self) -> ConnectionKey {
+    pub(crate) fn origin(&self) -> ConnectionKey {
         match self {
             Self::Server(uri, _, arguments) => {
                 ConnectionKey::Server(uri.clone(), arguments.clone())

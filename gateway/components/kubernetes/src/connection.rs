@@ -44,7 +44,7 @@ struct RegisteredWatch {
 
 /// The listeners for the status and event counts of a watch.
 #[derive(Default)]
-pub(super) struct WatchListeners(Mutex<ListenerState>);
+pub(crate) struct WatchListeners(Mutex<ListenerState>);
 
 #[derive(Default)]
 struct ListenerState {
@@ -53,12 +53,12 @@ struct ListenerState {
     problem: Option<String>,
 }
 
-pub(super) struct WatchListener {
+pub(crate) struct WatchListener {
     board: Arc<WatchStatus>,
     events: WatchEventCounters,
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -100,7 +100,7 @@ impl ApiServerConnection {
     }
 
     /// Returns the existing watch for this path and selector, or starts one.
-    pub(super) fn feed<O: WatchedResource>(
+    pub(crate) fn feed<O: WatchedResource>(
         self: &Arc<Self>,
         path: String,
         selector: &WatchSelector,
@@ -142,7 +142,7 @@ impl WatchOpenedListener for WatchRegistry {
 }
 
 impl WatchListener {
-    pub(super) fn new(board: &Arc<WatchStatus>, events: &WatchEventCounters) -> Self {
+    pub(crate) fn new(board: &Arc<WatchStatus>, events: &WatchEventCounters) -> Self {
         Self {
             board: board.clone(),
             events: events.clone(),
@@ -150,13 +150,13 @@ impl WatchListener {
     }
 
     /// Counts the objects that already existed when the listener joined.
-    pub(super) fn has(&self, objects: usize) {
+    pub(crate) fn has(&self, objects: usize) {
         self.events.added.inc_by(objects as u64);
     }
 }
 
 impl WatchListeners {
-    pub(super) fn admit(&self, path: &str, listener: &Arc<WatchListener>) {
+    pub(crate) fn admit(&self, path: &str, listener: &Arc<WatchListener>) {
         let mut known = lock(&self.0);
         known.listeners.push(Arc::downgrade(listener));
         if let Some(problem) = &known.problem {
@@ -165,12 +165,12 @@ impl WatchListeners {
     }
 
     /// Notifies the listeners of a change.
-    pub(super) fn notice(&self) {
+    pub(crate) fn notice(&self) {
         self.notify_listeners(|listener| listener.board.notice());
     }
 
     /// Increments an event counter of every listener.
-    pub(super) fn count(&self, counter: fn(&WatchEventCounters) -> &Counter, by: usize) {
+    pub(crate) fn count(&self, counter: fn(&WatchEventCounters) -> &Counter, by: usize) {
         self.notify_listeners(|listener| {
             counter(&listener.events).inc_by(by as u64);
         });

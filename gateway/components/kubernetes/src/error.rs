@@ -3,8 +3,7 @@
 use std::io;
 
 use kube::config::InClusterError;
-
-use crate::blocks::http_client::{HttpClientError, UrlError};
+use support::blocks::http_client::{HttpClientError, UrlError};
 
 /// Why a client for the API server cannot be built.
 #[derive(Debug, thiserror::Error)]

@@ -22,17 +22,17 @@ type EventStream<K> = BoxStream<'static, Result<Event<K>, Error>>;
 type StreamOpener<K> = fn(&WatchRequest) -> EventStream<K>;
 
 /// The parameters of a watch, except for its kind.
-pub(super) struct WatchRequest {
-    pub(super) client: Client,
+pub(crate) struct WatchRequest {
+    pub(crate) client: Client,
     /// `None` selects the whole cluster.
-    pub(super) namespace: Option<String>,
-    pub(super) config: Config,
+    pub(crate) namespace: Option<String>,
+    pub(crate) config: Config,
 }
 
 impl WatchRequest {
     /// Lists the objects, then streams their changes. The caller must open a new stream after an
     /// error for which [`is_undecodable_list`] is true.
-    pub(super) fn open<K: WatchedResource>(&self) -> EventStream<K> {
+    pub(crate) fn open<K: WatchedResource>(&self) -> EventStream<K> {
         // Pods are too numerous to parse twice, so they have their own watcher.
         let open_pods: &dyn Any = &(Self::open_pods as StreamOpener<PodObject>);
         if let Some(open_pods) = open_pods.downcast_ref::<StreamOpener<K>>() {
@@ -76,7 +76,7 @@ impl WatchRequest {
 }
 
 /// Whether a list contains an object that cannot be decoded.
-pub(super) fn is_undecodable_list(error: &Error) -> bool {
+pub(crate) fn is_undecodable_list(error: &Error) -> bool {
     matches!(error, Error::InitialListFailed(kube::Error::SerdeError(_)))
 }
 

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// A shared watch. It stops when the last reference is dropped.
-pub(super) struct SharedWatch<O> {
+pub(crate) struct SharedWatch<O> {
     path: String,
     subscribers: Arc<WatchSubscribers<O>>,
     /// Caches shared by subscribers that need the same fields.
@@ -64,14 +64,14 @@ struct SharedStore<K: Cacheable> {
 }
 
 /// A handle to a shared cache.
-pub(super) struct StoreHandle<K: Cacheable> {
+pub(crate) struct StoreHandle<K: Cacheable> {
     shared: Arc<SharedStore<K>>,
     /// Dropping it stops the notifications.
     _listener: Arc<WatchListener>,
 }
 
 impl<O: WatchedResource> SharedWatch<O> {
-    pub(super) fn new(
+    pub(crate) fn new(
         path: String,
         connection: &Arc<ApiServerConnection>,
         watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
@@ -101,18 +101,18 @@ impl<O: WatchedResource> SharedWatch<O> {
     }
 
     /// The receiver of the watch's status updates.
-    pub(super) fn status_listener(&self) -> Weak<dyn StatusListener> {
+    pub(crate) fn status_listener(&self) -> Weak<dyn StatusListener> {
         let subscribers: Weak<WatchSubscribers<O>> = Arc::downgrade(&self.subscribers);
         subscribers
     }
 
     /// Whether the watch has stopped.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended.is_cancelled()
     }
 
     /// Returns a handle to the cache of `K`. Creating a new cache triggers a relist.
-    pub(super) fn store_handle<K: Cacheable<Object = O>>(
+    pub(crate) fn store_handle<K: Cacheable<Object = O>>(
         self: Arc<Self>,
         listener: WatchListener,
     ) -> StoreHandle<K> {
@@ -147,7 +147,7 @@ impl<O: WatchedResource> SharedWatch<O> {
     }
 
     /// Delivers events to a handler until the watch ends or the future is dropped.
-    pub(super) async fn subscribe(
+    pub(crate) async fn subscribe(
         self: Arc<Self>,
         event_sink: impl EventHandler<O>,
         listener: WatchListener,
@@ -261,12 +261,12 @@ impl<O: WatchedResource> StatusListener for WatchSubscribers<O> {
 }
 
 impl<K: Cacheable> StoreHandle<K> {
-    pub(super) fn store(&self) -> &ObjectStore<K> {
+    pub(crate) fn store(&self) -> &ObjectStore<K> {
         &self.shared.store
     }
 
     /// A token that is cancelled when the watch stops.
-    pub(super) fn ended(&self) -> CancellationToken {
+    pub(crate) fn ended(&self) -> CancellationToken {
         self.shared.feed.ended.clone()
     }
 }

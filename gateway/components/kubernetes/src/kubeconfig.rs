@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use support::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
 use syntax::{Object, Secret, Value, stdlib::parse_yaml_texts};
 
 use super::KubeconfigError;
-use crate::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
 
 /// User fields that need more than static credentials: plugins and impersonation.
 const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"];
@@ -17,7 +17,7 @@ const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"]
 ///
 /// # Errors
 /// Fails if the file is unreadable or incomplete.
-pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
+pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
     let text = std::fs::read_to_string(path)?;
     let file = YamlMapping(
         parse_yaml_texts(&text)

@@ -14,6 +14,7 @@ pub mod pod_object;
 pub mod references;
 mod rejections;
 mod relabeling;
+pub mod ruler;
 mod selector;
 mod server;
 pub mod spec;

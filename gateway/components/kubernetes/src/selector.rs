@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use kube::core::{ParseExpressionError, Selector};
-
-use crate::ArgumentError;
+use support::ArgumentError;
 
 /// A Kubernetes label selector. An empty selector matches all objects.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -21,7 +20,7 @@ pub struct SelectorBlock {
 
 /// A requirement on one label.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct MatchExpression {
+pub(crate) struct MatchExpression {
     /// The label name.
     #[attr]
     key: String,

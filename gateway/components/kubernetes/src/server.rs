@@ -1,7 +1,8 @@
 //! Arguments for connecting to a Kubernetes API server.
 
+use support::{ArgumentError, blocks::http_client::HttpClientArguments};
+
 use super::{AccessError, client::ApiServerConfig};
-use crate::{ArgumentError, blocks::http_client::HttpClientArguments};
 
 /// How to connect to the Kubernetes API server. Without `api_server` and `kubeconfig_file`, the
 /// in-cluster configuration is used. `kubeconfig_file` takes precedence over all other settings.

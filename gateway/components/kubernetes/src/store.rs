@@ -57,7 +57,7 @@ pub fn keyed<K: Cacheable>(object: K::Object) -> (String, Arc<K>) {
 }
 
 /// The cached objects.
-pub(super) struct ObjectStore<K> {
+pub(crate) struct ObjectStore<K> {
     objects: Mutex<Objects<K>>,
     /// Whether the initial list is complete.
     is_ready: watch::Sender<bool>,
@@ -77,7 +77,7 @@ impl<K> Default for ObjectStore<K> {
 
 impl<K> ObjectStore<K> {
     /// Waits for the initial list.
-    pub(super) async fn ready(&self) {
+    pub(crate) async fn ready(&self) {
         // This fails only if the sender is dropped, and `self` owns it.
         let _ = self
             .is_ready
@@ -86,20 +86,20 @@ impl<K> ObjectStore<K> {
             .await;
     }
 
-    pub(super) fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         *self.is_ready.borrow()
     }
 
-    pub(super) fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.objects().len()
     }
 
     /// Copies the objects into `objects`, if the initial list is complete.
-    pub(super) fn add_to(&self, objects: &mut Objects<K>) {
+    pub(crate) fn add_to(&self, objects: &mut Objects<K>) {
         if self.is_ready() {
             let known = self.objects();
             let known = known.iter();
@@ -113,7 +113,7 @@ impl<K> ObjectStore<K> {
 }
 
 /// Applies watch events to a store.
-pub(super) struct Reflector<K> {
+pub(crate) struct Reflector<K> {
     store: Arc<ObjectStore<K>>,
     listeners: Arc<WatchListeners>,
     /// The keys seen by the list in progress.
@@ -121,7 +121,7 @@ pub(super) struct Reflector<K> {
 }
 
 impl<K: Cacheable> Reflector<K> {
-    pub(super) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<WatchListeners>) -> Self {
+    pub(crate) fn new(store: &Arc<ObjectStore<K>>, listeners: &Arc<WatchListeners>) -> Self {
         Self {
             store: store.clone(),
             listeners: listeners.clone(),

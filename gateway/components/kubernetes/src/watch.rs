@@ -321,7 +321,7 @@ pub trait EventHandler<K>: Send + 'static {
 }
 
 /// A watch on one kind in one namespace or cluster.
-pub(super) struct ResourceWatch {
+pub(crate) struct ResourceWatch {
     request: WatchRequest,
     path: String,
     status_listener: Arc<dyn StatusListener>,
@@ -329,7 +329,7 @@ pub(super) struct ResourceWatch {
 
 impl ResourceWatch {
     /// Lists all objects, then streams changes forever.
-    pub(super) async fn follow<K: WatchedResource>(
+    pub(crate) async fn follow<K: WatchedResource>(
         &self,
         event_sink: &mut impl EventHandler<K>,
     ) -> Infallible {

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
-use common::receivers::loki::{metadata, time};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, TenantRole},
     ledger::ItemOutcome,
     telemetry::SHOWN,
 };
+use support::receivers::loki::{metadata, time};
 
 use super::{LogsReceiver, ReceiverExports};
 

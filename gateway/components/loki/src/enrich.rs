@@ -16,12 +16,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Labels, LokiPayload, LokiStream, Payload, Refusal},
     discovery::Target,
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use support::enrich::TargetMatcher;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
 
@@ -130,7 +130,7 @@ mod tests {
                 target_match_label = "host"
                 {more}"#
             );
-            let arguments = common::testing::decode(&text).unwrap();
+            let arguments = support::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
             let ctx = ComponentContext::alone("loki.enrich.x", services);
             let component = LogEnricher::new(arguments, &ctx).unwrap();

@@ -10,12 +10,12 @@ pub mod source;
 pub mod table;
 pub mod write;
 
-pub use common::receivers::loki::{LogsReceiver, ReceiverExports, fanout};
+pub use support::receivers::loki::{LogsReceiver, ReceiverExports, fanout};
 
 use std::fmt::Write;
 
-use common::{labels, receivers::loki as receiver, time::now};
 use engine::batch::LokiPayload;
+use support::{labels, receivers::loki as receiver, time::now};
 
 /// Maximum number of entries per batch shown in live debugging.
 const DESCRIBED_LINES_MAX: usize = 1000;

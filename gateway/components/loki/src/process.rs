@@ -60,7 +60,6 @@ mod worker;
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
-use common::tenant_assignment::TenantAssigner;
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
@@ -71,6 +70,7 @@ use engine::{
 };
 use limit::BlockingLimit;
 use line::PipelineLine;
+use support::tenant_assignment::TenantAssigner;
 use tokio_util::sync::CancellationToken;
 
 use super::{LogsReceiver, ReceiverExports, fanout};

@@ -20,20 +20,20 @@
 
 use std::sync::Arc;
 
-use common::{
-    component_metrics::counter,
-    relabeller::{RelabelArguments, Relabeller},
-};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, LokiPayload, LokiStream, Payload, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::counter::Counter;
+use support::{
+    component_metrics::counter,
+    relabeller::{RelabelArguments, Relabeller},
+};
 
 use super::{LogsReceiver, fanout};
 
-pub(super) use common::relabeller::relabel;
+pub(super) use support::relabeller::relabel;
 
 /// Arguments of `loki.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

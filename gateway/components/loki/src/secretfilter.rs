@@ -25,7 +25,6 @@ mod rules;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{ArgumentError, component_metrics::counter};
 use data_encoding::HEXLOWER;
 use detector::{SecretDetector, SecretFinding};
 use engine::{
@@ -43,6 +42,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
 };
 use sha1::{Digest, Sha1};
+use support::{ArgumentError, component_metrics::counter};
 use tokio::time::Instant;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -283,8 +283,8 @@ impl SecretFilter {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+    use support::testing::decode;
 
     use super::*;
 

@@ -28,11 +28,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    ArgumentError, clock,
-    component_metrics::{counter, gauge},
-    scrape::output::ScrapeOutput,
-};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
@@ -48,6 +43,11 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 use protos::pprof::Times;
+use support::{
+    ArgumentError, clock,
+    component_metrics::{counter, gauge},
+    scrape::output::ScrapeOutput,
+};
 use syntax::{Object, Value};
 use targets::TargetIndex;
 use tokio::{sync::mpsc, time::Instant};
@@ -602,7 +602,7 @@ impl EbpfMetrics {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

@@ -16,7 +16,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::TargetMatcher;
 use engine::{
     batch::{
         Batch, CommitEffects, Consumer, LabeledProfile, Labels, Payload, PyroscopePayload, Refusal,
@@ -24,6 +23,7 @@ use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use support::enrich::TargetMatcher;
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
 
@@ -128,7 +128,7 @@ mod tests {
                 target_match_label = "host"
                 {more}"#
             );
-            let arguments = common::testing::decode(&text).unwrap();
+            let arguments = support::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
             let ctx = ComponentContext::alone("pyroscope.enrich.x", services);
             let component = ProfileEnricher::new(arguments, &ctx).unwrap();

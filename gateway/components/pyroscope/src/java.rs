@@ -40,7 +40,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{ArgumentError, component_metrics::counter, scrape::output::ScrapeOutput};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, LabeledProfile, Labels, Payload, ProfileContent,
@@ -52,6 +51,7 @@ use engine::{
 use futures::future::join_all;
 use profiler::AsyncProfiler;
 use prometheus_client::metrics::counter::Counter;
+use support::{ArgumentError, component_metrics::counter, scrape::output::ScrapeOutput};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -396,8 +396,8 @@ fn profile(
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+    use support::testing::decode;
 
     use super::*;
 

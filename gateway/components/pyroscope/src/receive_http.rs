@@ -30,16 +30,16 @@ mod service;
 
 use std::sync::Arc;
 
-use common::{
-    blocks::http_server::{GrpcServer, HttpServer},
-    push_ingest::PushIngest,
-    tenant::TenantBlock,
-};
 use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use service::IngestService;
+use support::{
+    blocks::http_server::{GrpcServer, HttpServer},
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, fanout};

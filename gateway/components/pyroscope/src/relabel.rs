@@ -23,16 +23,16 @@
 
 use std::sync::Arc;
 
-use common::{
-    component_metrics::{counter, gauge},
-    relabeller::{RelabelArguments, Relabeller},
-};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, LabeledProfile, Payload, PyroscopePayload, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::RelabelRules,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+use support::{
+    component_metrics::{counter, gauge},
+    relabeller::{RelabelArguments, Relabeller},
+};
 
 use super::{ProfilesReceiver, fanout};
 

@@ -22,17 +22,17 @@ mod target;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule, status::TargetStatuses},
-    sharding::ClusteringBlock,
-};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
 use job::{Pool, ProfileScrapeJob};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    scrape::{schedule, status::TargetStatuses},
+    sharding::ClusteringBlock,
+};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
@@ -197,11 +197,11 @@ mod tests {
             ),
         ] {
             let text = format!("targets = []\nforward_to = []\n{text}");
-            let error = common::testing::decode::<Arguments>(&text).unwrap_err();
+            let error = support::testing::decode::<Arguments>(&text).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
         }
         let without = "targets = []\nforward_to = []\nscrape_interval = \"0.5s\"\nprofiling_config {\n\
                        profile.process_cpu {\n enabled = false\n }\n}";
-        assert!(common::testing::decode::<Arguments>(without).is_ok());
+        assert!(support::testing::decode::<Arguments>(without).is_ok());
     }
 }

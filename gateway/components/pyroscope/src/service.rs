@@ -1,7 +1,7 @@
 //! Infers the service name of a target.
 
-use common::scrape::target::given;
 use engine::discovery::Target;
+use support::scrape::target::given;
 
 /// The fallback service name.
 const UNSPECIFIED: &str = "unspecified";

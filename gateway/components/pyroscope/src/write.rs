@@ -18,10 +18,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use backend::{PyroscopeBackend, ingest};
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::push_endpoint::{self, PushEndpoint},
-};
 use engine::{
     batch::{
         Batch, Codec, ConsumeFuture, Consumer, LabeledProfile, Labels, ProfileContent, QueueKey,
@@ -32,6 +28,10 @@ use engine::{
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
+use support::{
+    ArgumentError,
+    blocks::push_endpoint::{self, PushEndpoint},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, ReceiverExports, labels};
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     fn arguments(text: &str) -> Result<Arguments, String> {
-        common::testing::decode(text)
+        support::testing::decode(text)
     }
 
     #[test]

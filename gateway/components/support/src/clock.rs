@@ -14,6 +14,8 @@ static SET: OnceLock<Mutex<(SystemTime, Instant)>> = OnceLock::new();
 
 /// Sets a simulated time for all components in the process.
 pub fn set(time: SystemTime) {
+    gocompat::template::set_clock(timestamp);
+
     let new = (time, Instant::now());
     let set = SET.get_or_init(|| Mutex::new(new));
     *set.lock().unwrap_or_else(PoisonError::into_inner) = new;

@@ -16,8 +16,6 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, Uri, header::AUTHORIZATION};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
-use crate::sigv4::Sigv4Error;
-
 /// An exporter cannot add credentials or a signature to a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientAuthError {
@@ -44,7 +42,7 @@ pub enum ClientAuthError {
     },
     /// Signing failed.
     #[error(transparent)]
-    Signature(#[from] Sigv4Error),
+    Signature(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Authenticates an exporter to its backend.

@@ -1,7 +1,7 @@
 //! Estimates the memory that parsing JSON takes, so that a receiver can reserve it first.
 
 /// The memory of a parsed key or value without its text, in a collection that grows by doubling.
-pub(crate) const VALUE_BYTES: u64 = 96;
+pub const VALUE_BYTES: u64 = 96;
 
 /// The approximate bytes that `json` takes as Rust structs, strings and collections.
 pub fn parsed_size(json: &[u8]) -> u64 {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use engine::batch::Labels;
+use gocompat::quoted::{QuoteError, unquote_prefix};
 
 /// A string that is not a valid label set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,24 +22,9 @@ pub enum LabelSyntaxError {
     /// A token is missing.
     #[error("expected {0}")]
     Expected(&'static str),
-    /// The input ends inside a quoted value.
-    #[error("a label value has no closing quote")]
-    UnclosedQuote,
-    /// The escape sequences of a value do not form UTF-8.
-    #[error("a label value is not valid UTF-8")]
-    NotUtf8(#[source] std::string::FromUtf8Error),
-    /// A backslash precedes a character that starts no escape sequence.
-    #[error("invalid escape sequence \\{0}")]
-    UnknownEscape(char),
-    /// A numeric escape sequence is incomplete.
-    #[error("too few digits in escape sequence")]
-    ShortEscape,
-    /// A Unicode escape sequence is a surrogate or out of range.
-    #[error("escape sequence is not a valid Unicode code point")]
-    InvalidCodePoint,
-    /// An octal escape sequence does not fit in a byte.
-    #[error("octal escape sequence exceeds \\377")]
-    OctalOverflow,
+    /// A quoted name or value is invalid.
+    #[error(transparent)]
+    Quoted(#[from] QuoteError),
     /// A label name appears twice.
     #[error("duplicate label {0:?}")]
     DuplicateLabel(String),
@@ -250,68 +236,12 @@ impl<'t> LabelTokenizer<'t> {
     /// Fails on an unterminated string or an invalid escape.
     pub fn quoted(&mut self) -> Result<Option<String>, LabelSyntaxError> {
         let rest = self.rest();
-        let quote = match rest.chars().next() {
-            Some(quote @ ('"' | '\'' | '`')) => quote,
-            _ => return Ok(None),
+        let Some((text, length)) = unquote_prefix(rest)? else {
+            return Ok(None);
         };
-        let mut out = Vec::new();
-        let mut characters = rest.char_indices().skip(1);
-        while let Some((at, character)) = characters.next() {
-            match character {
-                end if end == quote => {
-                    self.at += at + 1;
-                    let text = String::from_utf8(out);
-                    return text.map(Some).map_err(LabelSyntaxError::NotUtf8);
-                }
-                '\\' if quote != '`' => {
-                    let skipped = escape(&rest[at + 1..], &mut out)?;
-                    for _ in 0..skipped {
-                        characters.next();
-                    }
-                }
-                other => out.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
-            }
-        }
-        Err(LabelSyntaxError::UnclosedQuote)
+        self.at += length;
+        Ok(Some(text))
     }
-}
-
-/// Decodes one escape sequence into `out` and returns its length in characters.
-fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, LabelSyntaxError> {
-    let Some(letter) = text.chars().next() else {
-        return Err(LabelSyntaxError::UnclosedQuote);
-    };
-    let simple = match letter {
-        'a' => 0x07,
-        'b' => 0x08,
-        'f' => 0x0c,
-        'n' => b'\n',
-        'r' => b'\r',
-        't' => b'\t',
-        'v' => 0x0b,
-        '\\' | '"' | '\'' => letter as u8,
-        _ => {
-            let (start, digits, radix) = match letter {
-                'x' => (1, 2, 16),
-                'u' => (1, 4, 16),
-                'U' => (1, 8, 16),
-                '0'..='7' => (0, 3, 8),
-                _ => return Err(LabelSyntaxError::UnknownEscape(letter)),
-            };
-            let number = text.get(start..start + digits);
-            let number = number.and_then(|digits| u32::from_str_radix(digits, radix).ok());
-            let number = number.ok_or(LabelSyntaxError::ShortEscape)?;
-            if matches!(letter, 'u' | 'U') {
-                let character = char::from_u32(number).ok_or(LabelSyntaxError::InvalidCodePoint)?;
-                out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-            } else {
-                out.push(u8::try_from(number).map_err(|_| LabelSyntaxError::OctalOverflow)?);
-            }
-            return Ok(start + digits);
-        }
-    };
-    out.push(simple);
-    Ok(1)
 }
 
 #[cfg(test)]

@@ -52,10 +52,10 @@ fn value_size(value: &Value) -> usize {
 }
 
 /// The charge for one response. It has no effect outside [`scope`].
-pub(crate) struct ResponseCharge(Option<MemoryReservation>);
+pub struct ResponseCharge(Option<MemoryReservation>);
 
 impl ResponseCharge {
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self(
             OPERATION
                 .try_with(|memory| memory.budget.empty_reservation(None))
@@ -63,12 +63,12 @@ impl ResponseCharge {
         )
     }
 
-    pub(crate) fn grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
+    pub fn grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
         self.0.as_mut().map_or(Ok(()), |held| held.grow(bytes))
     }
 
     /// Returns a body that releases the charge when it is dropped.
-    pub(crate) fn attach(self, body: Bytes) -> Bytes {
+    pub fn attach(self, body: Bytes) -> Bytes {
         match self.0 {
             Some(held) => Bytes::from_owner(ChargedBody { body, _held: held }),
             None => body,

@@ -2,17 +2,9 @@
 
 use std::fmt;
 
-use regex::{CaptureLocations, Regex, RegexBuilder};
-use syntax::pattern::translate;
-
-/// Maximum pattern size. Generated lists of names can be long.
-const PATTERN_BYTES: usize = 64 << 10;
-
-/// Maximum compiled size. Nested repetitions can otherwise use any amount of memory.
-const COMPILED_BYTES: usize = 16 << 20;
-
-/// The size of the lazy DFA's cache, per thread.
-const CACHE_BYTES: usize = 1 << 20;
+use gocompat::regexp::{PATTERN_BYTES, compile};
+pub use gocompat::regexp::{PatternError, search};
+use regex::{CaptureLocations, Regex};
 
 /// A compiled, fully anchored regular expression.
 #[derive(Clone)]
@@ -21,18 +13,6 @@ pub struct RelabelPattern {
     /// `None` for the default `(.*)`, which matches and captures everything.
     regex: Option<Regex>,
 }
-
-/// The reason a regular expression is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PatternError(String);
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for PatternError {}
 
 /// The capture groups of a match.
 pub(super) enum Captures {
@@ -120,48 +100,6 @@ impl PartialEq for RelabelPattern {
 impl fmt::Debug for RelabelPattern {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}", self.source)
-    }
-}
-
-/// Compiles a Go regular expression that may match anywhere in a string.
-///
-/// # Errors
-///
-/// As for [`RelabelPattern::new`].
-pub fn search(source: &str) -> Result<Regex, PatternError> {
-    if source.len() > PATTERN_BYTES {
-        return Err(PatternError(format!(
-            "the pattern is {} bytes long and the maximum is {PATTERN_BYTES}",
-            source.len()
-        )));
-    }
-    compile(source, |pattern| pattern)
-}
-
-fn compile(source: &str, within: fn(String) -> String) -> Result<Regex, PatternError> {
-    let wrong =
-        |why: String| PatternError(format!("{source:?} is not a regular expression: {why}"));
-    let translated = translate(source).map_err(|error| wrong(error.to_string()))?;
-    RegexBuilder::new(&within(translated))
-        .size_limit(COMPILED_BYTES)
-        .dfa_size_limit(CACHE_BYTES)
-        .build()
-        .map_err(|error| wrong(explain(&error)))
-}
-
-fn explain(error: &regex::Error) -> String {
-    match error {
-        regex::Error::CompiledTooBig(limit) => {
-            format!(
-                "the pattern compiles to more than {limit} bytes: use smaller repetition counts, or split it"
-            )
-        }
-        // The regex crate's message has several lines, and the last one states the error.
-        error => {
-            let text = error.to_string();
-            let last = text.lines().last().unwrap_or_default();
-            last.trim_start_matches("error: ").to_owned()
-        }
     }
 }
 

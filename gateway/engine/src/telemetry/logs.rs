@@ -83,24 +83,29 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 19] = [
+const OWN: [&str; 24] = [
+    "cloud",
     "collectors",
-    "common",
+    "config",
     "corten",
     "discovery",
     "engine",
     "kafka",
     "kafka_log",
+    "kubernetes",
     "loadtest",
     "loki",
-    "otelcol",
-    "other",
+    "otelcol_exporters",
+    "otelcol_extensions",
+    "otelcol_processors",
+    "otelcol_receivers",
+    "otelcol_shared",
     "profiler",
-    "prometheus",
+    "prometheus_integrations",
+    "prometheus_pipeline",
     "pyroscope",
     "ring",
-    "scrapers",
-    "stores",
+    "support",
     "tail",
     "wal",
 ];

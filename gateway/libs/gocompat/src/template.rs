@@ -1,6 +1,7 @@
 //! Go text templates with the Sprig functions, used by `stage.template`, `stage.replace` and
 //! `prometheus.exporter.process`.
 
+mod clock;
 mod functions;
 mod lexer;
 mod parser;
@@ -10,6 +11,7 @@ mod value;
 
 use std::{borrow::Cow, fmt};
 
+pub use clock::set_clock;
 use parser::TemplateTree;
 pub use value::TemplateValue;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use axum::{extract::Query, response::Response};
-use common::files::Glob;
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
+use support::files::Glob;
 use syntax::{FromValue, Object, Value};
 use ui::{
     DiscoveredTarget, DisplayState, Labels, MissingDataPage, RecentData, RelabelExplanation,

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
-use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use prost::Message;
 use protos::prometheus::{
     Version,
     messages::v1::{TimeSeries, WriteRequest},
 };
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 use tokio::sync::Semaphore;
 
 use super::print_notice;

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
-use otelcol::statements::pattern;
+use otelcol_shared::statements::pattern;
 use ottl::{ClientInfo, ConditionFilter, ConditionSequence, ErrorMode, EvalError};
 use protos::{Signal, count_items};
 use syntax::{Object, Value};

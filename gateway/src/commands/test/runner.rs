@@ -9,9 +9,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use common::clock;
+use config::import;
 use engine::graph::ComponentError;
-use other::import;
+use support::clock;
 use syntax::{
     Object, SourceFile, Value,
     ast::Statement,

@@ -3,11 +3,6 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use common::{
-    handler::AuthHandler,
-    identity::{ClientIdentifier, ClientIdentity},
-    testing::decode,
-};
 use engine::{
     batch::{MemoryBudget, Refusal, Signal},
     delivery::Intake,
@@ -17,8 +12,13 @@ use engine::{
     telemetry::LogHandle,
 };
 use http::{Request, request::Parts};
-use otelcol::auth::{basic, bearer};
+use otelcol_extensions::auth::{basic, bearer};
 use sha2::{Digest, Sha256};
+use support::{
+    handler::AuthHandler,
+    identity::{ClientIdentifier, ClientIdentity},
+    testing::decode,
+};
 
 const LIMITS: &str = "limits { bytes_per_second = \"10MiB\" }";
 const SINGLE_USER: &str = "username = \"bob\"\npassword = \"pw\"";
@@ -113,7 +113,7 @@ async fn identify_all(
     // Every new identifier would log its first refusal.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
 
-    let tenancy = policy.map(|text| build::<other::tenancy::Component>(text, ctx));
+    let tenancy = policy.map(|text| build::<config::tenancy::Component>(text, ctx));
     tenancy.iter().for_each(Component::install);
     let intake = Intake::new(ctx);
 

@@ -350,7 +350,7 @@ async fn claims_map_to_tenants_also_after_a_restart_without_the_issuer() {
 
 #[test]
 fn refusal_without_receiver_auth_has_a_bearer_challenge() {
-    let identifier = common::identity::ClientIdentifier::new(None, false, None).unwrap();
+    let identifier = support::identity::ClientIdentifier::new(None, false, None).unwrap();
     let mut response = http::Response::builder().status(401).body(()).unwrap();
 
     identifier.add_challenge(&mut response);

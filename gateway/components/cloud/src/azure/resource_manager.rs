@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use support::{
+    blocks::http_client::{HttpClientArguments, HttpClientError},
+    response_memory,
+};
 
 use super::{AUTHORITY, AccessTokens, AzureIdentity, AzureTokenSource};
-use crate::{
-    blocks::http_client::{HttpClientArguments, HttpClientError},
-    cloud_api::{CloudApiClient, CloudApiError, CloudCredentials, PageTokens, escape, with_query},
-    response_memory,
+use crate::cloud_api::{
+    CloudApiClient, CloudApiError, CloudCredentials, PageTokens, escape, with_query,
 };
 
 /// Timeout for each request. Resource Manager ends synchronous operations after a minute.
@@ -203,8 +205,9 @@ impl ResourceManager {
 
 #[cfg(test)]
 mod tests {
+    use support::testing::mock_server;
+
     use super::*;
-    use crate::testing::mock_server;
 
     async fn serving(pages: &[Value]) -> ResourceManager {
         let responses = pages.iter().map(|page| (200, page.to_string())).collect();

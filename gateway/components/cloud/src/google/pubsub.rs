@@ -6,13 +6,13 @@ use engine::graph::{ComponentContext, Health};
 use http::HeaderValue;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
-use tokio::time::sleep;
-
-use crate::{
+use support::{
     blocks::http_client::{HttpClientArguments, HttpClientError},
-    cloud_api::{CloudApiClient, CloudApiError, CloudCredentials, escape},
     response_memory,
 };
+use tokio::time::sleep;
+
+use crate::cloud_api::{CloudApiClient, CloudApiError, CloudCredentials, escape};
 
 /// The OAuth 2.0 scope for Pub/Sub.
 const SCOPE: &str = "https://www.googleapis.com/auth/pubsub";

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use engine::{boxed, graph::ComponentError};
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use serde_json::Value;
+use support::blocks::http_client::HttpClient;
 
 use super::{CredentialScope, Sigv4Error, Sigv4Signer};
-use crate::{api_request, blocks::http_client::HttpClient};
+use crate::api_request;
 
 /// An error response from AWS.
 #[derive(Debug, thiserror::Error)]

@@ -17,8 +17,7 @@ use aws_smithy_types::body::SdkBody;
 use engine::net::client::{BackendResponse, PooledClient};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
-
-use crate::blocks::http_client::{HttpClientArguments, HttpClientError};
+use support::blocks::http_client::{HttpClientArguments, HttpClientError};
 
 /// Timeout for the instance metadata service and container credential endpoints.
 pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,9 +12,9 @@ use aws_credential_types::{
 use aws_smithy_runtime_api::box_error::BoxError;
 use http::{HeaderMap, Uri, header::AUTHORIZATION};
 use serde::Deserialize;
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use super::{connector::LOCAL_TIMEOUT, source::Variable};
-use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
 /// The addresses of the ECS agent and the EKS Pod Identity agent.
 const ECS_AGENT: &str = "169.254.170.2";

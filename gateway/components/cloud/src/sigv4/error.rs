@@ -3,8 +3,7 @@
 use std::{error::Error, iter, time::Duration};
 
 use aws_config::profile::ProfileFileLoadError;
-
-use crate::blocks::http_client::HttpClientError;
+use support::blocks::http_client::HttpClientError;
 
 /// A signer cannot be created, or a request cannot be signed.
 #[derive(Debug, thiserror::Error)]

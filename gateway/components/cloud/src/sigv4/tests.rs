@@ -7,9 +7,9 @@ use axum::{
     http::{Method, Request},
 };
 use http_body_util::BodyExt;
+use support::testing::mock_server;
 
 use super::*;
-use crate::testing::mock_server;
 
 /// The mock's URL, which is set only in the child process.
 const MOCK_URL: &str = "CORTEN_TEST_AWS_MOCK";

@@ -8,11 +8,11 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use common::{
+use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
+use support::{
     ArgumentError,
     watch::{ChangeDetector, PathWatcher},
 };
-use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
 use tokio_util::sync::CancellationToken;
 
 use super::ModuleSlot;

@@ -23,11 +23,11 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use data_encoding::HEXLOWER;
 use engine::graph::{self, ComponentContext, ComponentError, Health, ModuleContent};
 use gix::bstr::ByteSlice;
 use sha2::{Digest, Sha256};
+use support::ArgumentError;
 use syntax::Secret;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;

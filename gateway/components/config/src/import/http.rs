@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
 use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
+use support::blocks::{http_client::HttpClient, polled_url::PolledUrl};
 use syntax::SourceFile;
 use tokio_util::sync::CancellationToken;
 

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
 use engine::graph::{self, ComponentContext, ComponentError};
+use support::blocks::{http_client::HttpClient, polled_url::PolledUrl};
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 

@@ -23,17 +23,17 @@ use std::{
     time::Duration,
 };
 
-use common::{
+use cloud::sigv4::{self, Sigv4Error, Sigv4Signer};
+use engine::graph::{self, ComponentContext, ComponentError};
+use http::{StatusCode, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use support::{
     ArgumentError,
     blocks::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
         polled_url::polls,
     },
-    sigv4::{self, Sigv4Error, Sigv4Signer},
 };
-use engine::graph::{self, ComponentContext, ComponentError};
-use http::{StatusCode, Uri};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use syntax::{OptionalSecret, Secret};
 use tokio_util::sync::CancellationToken;
 
@@ -313,7 +313,7 @@ fn why(said: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -29,18 +29,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use arc_swap::ArcSwapOption;
 use auth::{AuthMethod, Login};
 use bytes::Bytes;
-use common::{
+use engine::graph::{self, ComponentContext, ComponentError};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use lease::Lease;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value as Json;
+use support::{
     ArgumentError,
     blocks::{
         http_client::{HttpClient, url},
         polled_url::polls,
     },
 };
-use engine::graph::{self, ComponentContext, ComponentError};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use lease::Lease;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value as Json;
 use syntax::Secret;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

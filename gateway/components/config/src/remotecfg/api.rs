@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_client::HttpClient;
 use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use prost::Message;
 use serde::Deserialize;
+use support::blocks::http_client::HttpClient;
 
 use super::messages::{
     EmptyResponse, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,

@@ -6,11 +6,11 @@ use std::{
     time::SystemTime,
 };
 
-use common::uuid::uuid;
 use data_encoding::HEXLOWER;
 use engine::graph::{ComponentError, ErrorContext};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use support::uuid::uuid;
 
 /// Subdirectory of the storage path for cached configurations, as in Alloy.
 const FOLDER: &str = "remotecfg";

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use common::identity::unauthenticated;
 use engine::{
     batch::Refusal,
     graph::{ComponentError, ErrorContext},
@@ -13,6 +12,7 @@ use engine::{
 use futures::future::BoxFuture;
 use http::{HeaderValue, request::Parts};
 use sha2::{Digest, Sha256};
+use support::identity::unauthenticated;
 
 use super::{
     jwt::{self, JwtVerifier},
@@ -197,7 +197,8 @@ mod tests {
             ("organizational_unit", "", Some("engineering")),
             ("organizational_unit", "prefix = \"team-\"", Some("search")),
         ] {
-            let block = common::testing::decode(&format!("field = {field:?}\n{settings}")).unwrap();
+            let block =
+                support::testing::decode(&format!("field = {field:?}\n{settings}")).unwrap();
             let logins = LoginMethods::new(Some(block), &[], None).unwrap().unwrap();
             let principal = logins.verify_certificate(&head).unwrap();
             let tenant = principal.and_then(|principal| principal.select_tenant(None));

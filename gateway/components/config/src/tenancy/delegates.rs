@@ -1,7 +1,7 @@
 //! Assigns the `delegates` of the `tenancy` block itself to one source of logins. A pattern that is
 //! meant for certificates must not match a namespace or group that another team has named.
 
-use common::ArgumentWarning;
+use support::ArgumentWarning;
 
 use super::Arguments;
 

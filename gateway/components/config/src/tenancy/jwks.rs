@@ -9,7 +9,6 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use common::blocks::http_client::{HttpClient, url};
 use engine::{
     batch::Refusal,
     graph::{ComponentError, ErrorContext},
@@ -22,6 +21,7 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use support::blocks::http_client::{HttpClient, url};
 use tokio::time::{Instant, sleep_until};
 
 /// The timeout of each request to the issuer. Clients can be waiting for two of them.
@@ -44,7 +44,7 @@ type VerifiedToken = (Arc<Principal>, u64);
 
 /// The keys of one fetch, and the tokens that they have verified.
 #[derive(Debug, Default)]
-pub(crate) struct SigningKeys {
+pub struct SigningKeys {
     /// The keys as the issuer published them.
     published: Vec<Value>,
     keys: Vec<(Option<String>, DecodingKey)>,
@@ -70,7 +70,7 @@ impl SigningKeys {
     }
 
     /// The keys that may have signed a token.
-    pub(crate) fn candidates(&self, header: &Header) -> Vec<&DecodingKey> {
+    pub fn candidates(&self, header: &Header) -> Vec<&DecodingKey> {
         let fits = |(id, key): &&(Option<String>, DecodingKey)| {
             let has_id = id.is_none() || header.kid.is_none() || *id == header.kid;
             has_id && key.family() == header.alg.family()
@@ -79,13 +79,13 @@ impl SigningKeys {
     }
 
     /// The login of a token that was verified before and has not expired.
-    pub(crate) fn cached(&self, hash: &[u8; 32]) -> Option<Arc<Principal>> {
+    pub fn cached(&self, hash: &[u8; 32]) -> Option<Arc<Principal>> {
         let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         let (principal, expiry) = verified.get(hash)?;
         (jsonwebtoken::get_current_timestamp() < *expiry).then(|| principal.clone())
     }
 
-    pub(crate) fn cache(&self, hash: [u8; 32], principal: Arc<Principal>, expiry: u64) {
+    pub fn cache(&self, hash: [u8; 32], principal: Arc<Principal>, expiry: u64) {
         let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         let weight = 1 + principal.tenants.len() / TENANTS_PER_ENTRY;
         if verified.len() * weight >= VERIFIED_MAX {
@@ -98,7 +98,7 @@ impl SigningKeys {
 /// An issuer's current keys. They stay in use while the issuer is unreachable, also after a
 /// restart.
 #[derive(Debug)]
-pub(crate) struct KeyCache {
+pub struct KeyCache {
     client: HttpClient,
     issuer: String,
     jwks_url: Option<String>,
@@ -110,7 +110,7 @@ pub(crate) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(crate) fn new(
+    pub fn new(
         client: HttpClient,
         issuer: String,
         jwks_url: Option<String>,
@@ -133,7 +133,7 @@ impl KeyCache {
         }
     }
 
-    pub(crate) fn keys(&self) -> Arc<SigningKeys> {
+    pub fn keys(&self) -> Arc<SigningKeys> {
         self.keys.load_full()
     }
 
@@ -141,7 +141,7 @@ impl KeyCache {
     ///
     /// # Errors
     /// A retryable refusal: a client must not drop data because the issuer is down.
-    pub(crate) async fn refresh(&self, age_max: Duration) -> Result<(), Refusal> {
+    pub async fn refresh(&self, age_max: Duration) -> Result<(), Refusal> {
         let called = Instant::now();
         let mut last_fetch = self.last_fetch.lock().await;
         if let Some((started, result)) = &*last_fetch {

@@ -6,11 +6,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, url},
-    identity::unauthenticated,
-};
 use engine::{batch::Refusal, graph::ComponentError, tenancy::Principal};
 use jsonwebtoken::{
     Header, Validation,
@@ -18,6 +13,11 @@ use jsonwebtoken::{
     errors::ErrorKind,
 };
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, url},
+    identity::unauthenticated,
+};
 
 use super::{
     jwks::{KeyCache, SigningKeys},
@@ -222,15 +222,15 @@ impl JwtVerifier {
 }
 
 /// The requirements for a token's standard claims.
-pub(crate) struct ClaimRules<'a> {
-    pub(crate) issuer: &'a str,
-    pub(crate) audience: Option<&'a str>,
-    pub(crate) clock_skew: Duration,
+pub struct ClaimRules<'a> {
+    pub issuer: &'a str,
+    pub audience: Option<&'a str>,
+    pub clock_skew: Duration,
 }
 
 impl ClaimRules<'_> {
     /// Returns a valid token's claims, and the keys that verified it.
-    pub(crate) async fn verify(
+    pub async fn verify(
         &self,
         cache: &KeyCache,
         token: &str,

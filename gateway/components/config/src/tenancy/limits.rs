@@ -1,10 +1,10 @@
 //! The `limits` and `override` blocks.
 
-use common::ArgumentError;
 use engine::{
     batch::{Signal, Tenant},
     tenancy::{NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits},
 };
+use support::ArgumentError;
 use syntax::ByteSize;
 
 /// The limits of one tenant. A limit that is unset is inherited, and 0 means no limit. Rates apply

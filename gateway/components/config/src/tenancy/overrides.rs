@@ -67,7 +67,7 @@ struct OverridesDocument {
 }
 
 impl OverridesBlock {
-    fn warnings(&self) -> Option<common::ArgumentWarning> {
+    fn warnings(&self) -> Option<support::ArgumentWarning> {
         if self.format == OverridesFormat::Corten || self.content.expose().trim().is_empty() {
             return None;
         }

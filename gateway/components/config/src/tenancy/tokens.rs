@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     fn parse_table(text: &str) -> TokenTable {
-        TokenTable::new(&common::testing::decode(text).unwrap())
+        TokenTable::new(&support::testing::decode(text).unwrap())
     }
 
     #[test]

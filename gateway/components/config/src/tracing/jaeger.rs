@@ -10,7 +10,6 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use common::{ArgumentError, bucket::TokenBucket};
 use engine::{
     graph::{ComponentError, ErrorContext},
     net::{
@@ -25,6 +24,7 @@ use http::{Request, Uri};
 use http_body_util::Full;
 use opentelemetry::trace::TraceId;
 use serde::Deserialize;
+use support::{ArgumentError, bucket::TokenBucket};
 
 /// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);

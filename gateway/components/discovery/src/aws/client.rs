@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
-use common::{
+use cloud::sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint};
+use engine::graph::ComponentError;
+use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint},
 };
-use engine::graph::ComponentError;
 use syntax::Secret;
 
 use super::session::{AwsService, AwsSession};
@@ -206,7 +206,7 @@ impl AwsClient {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, mock_server};
+    use support::testing::{decode, mock_server};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The `elasticache` role: one target per serverless cache and per cache node.
 
-use common::sigv4::AwsStatusError;
+use cloud::sigv4::AwsStatusError;
 use engine::{discovery::Target, graph::ComponentError};
 use futures::future::try_join_all;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! The `msk` role: one target per endpoint of a broker or controller.
 
-use common::cloud_api::escape;
+use cloud::cloud_api::escape;
 use engine::{discovery::Target, graph::ComponentError};
 use futures::future::try_join_all;
 use serde_json::Value;

@@ -1,10 +1,7 @@
 //! Calls the actions of one AWS service, and follows their pages.
 
 use bytes::Bytes;
-use common::{
-    response_memory,
-    sigv4::{AwsEndpoint, AwsStatusError},
-};
+use cloud::sigv4::{AwsEndpoint, AwsStatusError};
 use engine::{
     batch::BudgetExhausted,
     discovery::TARGETS_MAX,
@@ -12,6 +9,7 @@ use engine::{
 };
 use http::Response;
 use serde_json::Value;
+use support::response_memory;
 use tokio::sync::Semaphore;
 
 use crate::{

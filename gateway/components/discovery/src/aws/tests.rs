@@ -1,5 +1,5 @@
-use common::testing::{decode, mock_server};
 use serde_json::json;
+use support::testing::{decode, mock_server};
 
 use super::*;
 

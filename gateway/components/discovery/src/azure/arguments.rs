@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    azure::{AzureEnvironment, AzureIdentity},
-    blocks::http_client::HttpClientArguments,
-};
+use cloud::azure::{AzureEnvironment, AzureIdentity};
+use support::{ArgumentError, ArgumentWarning, blocks::http_client::HttpClientArguments};
 use syntax::Secret;
 
 /// Arguments of `discovery.azure`.
@@ -156,7 +153,7 @@ impl Arguments {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

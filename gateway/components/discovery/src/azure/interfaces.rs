@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use common::{azure::ResourceManager, cloud_api::CloudApiError};
+use cloud::{azure::ResourceManager, cloud_api::CloudApiError};
 use serde_json::Value;
 
 use super::unless_deleted;

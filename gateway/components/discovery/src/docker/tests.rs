@@ -1,8 +1,8 @@
 //! Tests with container lists in the Docker API's format.
 
-use common::testing::warnings;
 use engine::graph;
 use serde_json::{Value, json};
+use support::testing::warnings;
 
 use super::*;
 

@@ -1,14 +1,14 @@
 //! A snapshot of the watched Kubernetes objects.
 
-use common::kubernetes::{
-    labels::TargetLabelBuilder,
-    pod::CachedPod,
-    watch::{Objects, join},
-};
 use k8s_openapi::api::{
     core::v1::{Endpoints, Namespace, Node, ObjectReference, Service},
     discovery::v1::EndpointSlice,
     networking::v1::Ingress,
+};
+use kubernetes::{
+    labels::TargetLabelBuilder,
+    pod::CachedPod,
+    watch::{Objects, join},
 };
 
 /// The watched objects. Nodes and namespaces are present only if they are attached or are the role.

@@ -2,19 +2,19 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use common::kubernetes::{
+use engine::{boxed, graph::ComponentError};
+use k8s_openapi::api::{
+    core::v1::{Endpoints, Namespace, Node, Service},
+    discovery::v1::EndpointSlice,
+    networking::v1::Ingress,
+};
+use kubernetes::{
     ApiServerConfig, ApiServerConnection, own_namespace,
     pod::CachedPod,
     watch::{
         Cacheable, Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus,
         WatchedObjects,
     },
-};
-use engine::{boxed, graph::ComponentError};
-use k8s_openapi::api::{
-    core::v1::{Endpoints, Namespace, Node, Service},
-    discovery::v1::EndpointSlice,
-    networking::v1::Ingress,
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::{task::JoinSet, time::Instant};

@@ -14,14 +14,14 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::{
-    ArgumentError,
-    watch::{ChangeDetector, PathWatcher},
-};
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
+};
+use support::{
+    ArgumentError,
+    watch::{ChangeDetector, PathWatcher},
 };
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;

@@ -11,11 +11,11 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, files::LabeledPattern};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
+use support::{ArgumentError, files::LabeledPattern};
 use tokio_util::sync::CancellationToken;
 
 /// Arguments of `local.file_match`.

@@ -12,14 +12,14 @@ use base64::{
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{self, HttpClient, HttpClientArguments},
-};
 use engine::graph::{ComponentError, ErrorContext};
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
+use support::{
+    ArgumentError,
+    blocks::http_client::{self, HttpClient, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{private_key, session::OciSession};

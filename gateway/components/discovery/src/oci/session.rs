@@ -9,15 +9,17 @@ use aws_lc_rs::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use common::{
+use cloud::{
     api_request,
-    blocks::http_client::{self, HttpClient},
     cloud_api::{PageTokens, escape},
-    response_memory,
 };
 use engine::graph::ComponentError;
 use http::{HeaderMap, Request, Response, StatusCode, Uri, header};
 use serde_json::Value;
+use support::{
+    blocks::http_client::{self, HttpClient},
+    response_memory,
+};
 use syntax::Secret;
 
 use crate::json::{array, below, read, text};

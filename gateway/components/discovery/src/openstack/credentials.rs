@@ -1,8 +1,8 @@
 //! The credentials for version 3 of the Identity API.
 
-use common::{ArgumentError, blocks::http_client};
 use http::Uri;
 use serde_json::{Value, json};
+use support::{ArgumentError, blocks::http_client};
 use syntax::Secret;
 
 use crate::credentials::exposed;
@@ -214,7 +214,7 @@ fn reference(id: &str, name: &str) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -1,16 +1,16 @@
 //! Authenticates with Keystone and lists the resources of the services in its catalog.
 
 use bytes::Bytes;
-use common::{
-    blocks::http_client::{self, HttpClient},
-    response_memory,
-};
 use engine::{
     discovery::TARGETS_MAX,
     graph::{ComponentError, ErrorContext},
 };
 use http::{Request, header};
 use serde_json::Value;
+use support::{
+    blocks::http_client::{self, HttpClient},
+    response_memory,
+};
 
 use super::{Arguments, EndpointInterface};
 use crate::{

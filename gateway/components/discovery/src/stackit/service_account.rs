@@ -2,11 +2,11 @@
 
 use std::{env, time::Duration};
 
-use common::{ArgumentError, blocks::http_client, uuid::uuid};
 use engine::graph::{ComponentError, ErrorContext};
 use http::{Request, header};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
+use support::{ArgumentError, blocks::http_client, uuid::uuid};
 use syntax::Secret;
 
 use crate::{

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_client::HttpClient;
 use engine::{
     discovery::SOURCE_BYTES_MAX,
     graph::{ComponentError, ErrorContext},
@@ -11,6 +10,7 @@ use engine::{
 use http::{Request, Uri, header};
 use quick_xml::escape::escape;
 use serde_json::Value;
+use support::blocks::http_client::HttpClient;
 
 use crate::{
     json::{list, text},

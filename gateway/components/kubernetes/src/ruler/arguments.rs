@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use engine::graph::ComponentError;
+use support::{ArgumentError, blocks::http_client::HttpClientArguments};
 
-use crate::{ArgumentError, blocks::http_client::HttpClientArguments, kubernetes::SelectorBlock};
+use crate::SelectorBlock;
 
 /// The ruler to sync to, and the resources to sync.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

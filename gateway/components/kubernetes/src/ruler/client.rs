@@ -9,9 +9,9 @@ use engine::{
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use support::blocks::http_client::HttpClient;
 
 use super::groups::{Groups, RuleGroup, read};
-use crate::blocks::http_client::HttpClient;
 
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

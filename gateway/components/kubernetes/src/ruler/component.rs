@@ -9,6 +9,7 @@ use engine::graph::{self, ComponentContext, ComponentError, Health};
 use http::HeaderValue;
 use k8s_openapi::api::core::v1::Namespace;
 use prometheus_client::metrics::counter::Counter;
+use support::{blocks::http_client::HttpClient, component_metrics::counter, sharding::LocalShard};
 use syntax::{Object, Value};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -21,15 +22,10 @@ use super::{
     queries::QueryLanguage,
 };
 use crate::{
-    blocks::http_client::HttpClient,
-    component_metrics::counter,
-    kubernetes::{
-        ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter,
-        watch::{
-            Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, WatchedObjects,
-        },
+    ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter,
+    watch::{
+        Objects, WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, WatchedObjects,
     },
-    sharding::LocalShard,
 };
 
 /// Debounce delay, since resources often change together.

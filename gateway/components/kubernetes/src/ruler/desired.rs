@@ -11,7 +11,7 @@ use super::{
     groups::{Groups, PrometheusRule, RuleGroup},
     queries::{LabelMatcher, QueryLanguage, add_matchers},
 };
-use crate::kubernetes::{
+use crate::{
     labels::{name, namespace, text},
     watch::{Objects, join},
 };
@@ -262,9 +262,10 @@ mod tests {
     use std::sync::Arc;
 
     use serde_json::{Value as Json, json};
+    use support::testing::decode;
 
     use super::*;
-    use crate::{kubernetes::watch::key, testing::decode};
+    use crate::watch::key;
 
     const NAMING: NamespaceScheme<'_> = NamespaceScheme {
         prefix: "alloy",

@@ -6,9 +6,8 @@ use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::{Deserialize, Deserializer, Serialize};
+use support::duration;
 use syntax::{Number, Value, stdlib::parse_yaml_texts};
-
-use crate::duration;
 
 /// Rule groups by ruler namespace.
 pub(super) type Groups = BTreeMap<String, Vec<RuleGroup>>;
@@ -105,7 +104,7 @@ impl PrometheusRule {
             #[serde(default)]
             groups: Vec<RuleGroup>,
         }
-        let spec = crate::kubernetes::spec::read::<PrometheusRuleSpec>(&self.spec)?;
+        let spec = crate::spec::read::<PrometheusRuleSpec>(&self.spec)?;
         for (at, group) in spec.groups.iter().enumerate() {
             let wrong = |why: String| Err(format!("groups[{at}] {why}").into());
             if group.name.is_empty() {

@@ -3,10 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{ArgumentError, go_text::cut, time};
 use engine::batch::Labels;
+use gocompat::go_text::cut;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
+use support::{ArgumentError, time};
 
 use super::{
     line::PipelineLine,

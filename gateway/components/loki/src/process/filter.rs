@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::{ArgumentError, time::now};
 use engine::graph::ComponentError;
 use regex::Regex;
+use support::{ArgumentError, time::now};
 use syntax::ByteSize;
 
 use super::{

@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
-use common::ArgumentError;
 use regex::Regex;
 use serde::de::IgnoredAny;
+use support::ArgumentError;
 
 use super::{
     line::PipelineLine,

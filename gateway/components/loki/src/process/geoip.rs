@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use common::ArgumentError;
 use engine::graph::{ComponentError, ErrorContext};
 use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader};
 use serde_json::Value as Json;
+use support::ArgumentError;
 
 use super::{
     jmespath::JmesPath,
@@ -229,8 +229,8 @@ fn number(record: &Record<'_>, path: &[PathElement<'_>]) -> Result<f64, MaxMindD
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use serde_json::json;
+    use support::testing::decode;
 
     use super::*;
 

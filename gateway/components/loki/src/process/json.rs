@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use common::{ArgumentError, go_json, go_text};
 use engine::graph::ComponentError;
+use gocompat::{go_json, go_text};
 use regex::Regex;
 use serde_json::{Map, Value as Json};
+use support::ArgumentError;
 
 use super::{
     jmespath::JmesPath,

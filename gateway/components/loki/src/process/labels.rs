@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{super::labels::TENANT, line::PipelineLine, stage::LineStage};
-use common::ArgumentError;
+use support::ArgumentError;
 
 /// Sets labels from extracted values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

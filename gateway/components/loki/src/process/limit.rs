@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::batch::{Refusal, RefusalKind};
+use support::ArgumentError;
 use tokio::time::{Instant, sleep};
 
 use super::{

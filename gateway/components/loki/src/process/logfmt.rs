@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use gocompat::logfmt::LogfmtPairs;
 use regex::Regex;
+use support::ArgumentError;
 
-use common::{ArgumentError, logfmt::LogfmtPairs};
 use engine::graph::ComponentError;
 
 use super::{

@@ -1,12 +1,12 @@
 //! `stage.match`: applies stages to entries that match a LogQL selector.
 
-use common::ArgumentError;
 use engine::{
     batch::Labels,
     graph::{ComponentError, ErrorContext},
     relabel::RelabelPattern,
 };
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     super::labels::LabelTokenizer,

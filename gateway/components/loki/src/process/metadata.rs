@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use common::ArgumentError;
 use engine::graph::ComponentError;
 use indexmap::IndexMap;
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     labels::{check_names, renamed},

@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::{Labels, Tenant},
     graph::ComponentContext,
@@ -18,6 +17,7 @@ use prometheus_client::{
     metrics::MetricType,
 };
 use protos::StateCharge;
+use support::ArgumentError;
 use tokio::time::Instant;
 
 use super::{

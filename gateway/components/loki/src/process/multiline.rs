@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::graph::ComponentError;
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     line::PipelineLine,

@@ -1,8 +1,8 @@
 //! `stage.pattern`: extracts values with a LogQL pattern.
 
 use super::{super::labels::is_name, line::PipelineLine, stage::LineStage};
-use common::ArgumentError;
 use engine::graph::ComponentError;
+use support::ArgumentError;
 
 /// Extracts values with a LogQL pattern.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

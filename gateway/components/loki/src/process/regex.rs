@@ -1,8 +1,8 @@
 //! `stage.regex`: extracts values with the named groups of a regular expression.
 
-use common::ArgumentError;
 use engine::graph::ComponentError;
 use regex::{CaptureLocations, Regex};
+use support::ArgumentError;
 
 use super::{
     line::PipelineLine,

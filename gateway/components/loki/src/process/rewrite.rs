@@ -2,9 +2,10 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use common::{ArgumentError, template::Template};
 use engine::graph::ComponentError;
+use gocompat::template::Template;
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     line::{ExtractedValues, PipelineLine},

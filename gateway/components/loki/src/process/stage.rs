@@ -6,7 +6,6 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use common::component_metrics::counter;
 use engine::{
     batch::{CommitEffects, WorkingMemory},
     graph::{ComponentContext, ComponentError},
@@ -16,6 +15,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
 };
 use protos::MemoryMeter;
+use support::component_metrics::counter;
 
 use super::{
     limit::BlockingLimit,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use common::testing::decode;
 use engine::{
     batch::{LokiEntry, LokiStream, MemoryBudget},
     services::Services,
     telemetry::LogHandle,
 };
+use support::testing::decode;
 use tokio::time::Instant;
 
 use super::*;

@@ -5,10 +5,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use common::{ArgumentError, go_json, go_text::cut};
 use engine::graph::ComponentError;
+use gocompat::{go_json, go_text::cut};
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
+use support::ArgumentError;
 use syntax::ByteSize;
 
 use super::{

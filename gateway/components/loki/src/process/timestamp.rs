@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError, clock,
-    time::{TimeLayout, named},
-};
 use engine::batch::Labels;
 use engine::graph::ComponentError;
 use jiff::{Timestamp, tz::TimeZone};
+use support::{
+    ArgumentError, clock,
+    time::{TimeLayout, named},
+};
 
 use super::{line::PipelineLine, stage::PipelinePass};
 

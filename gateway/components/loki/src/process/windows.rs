@@ -5,7 +5,7 @@ use super::{
     line::{ExtractedValues, PipelineLine},
     stage::LineStage,
 };
-use common::ArgumentError;
+use support::ArgumentError;
 
 /// Extracts `key: value` lines from a Windows event message.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

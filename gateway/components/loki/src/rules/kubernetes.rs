@@ -15,10 +15,8 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer},
-};
+use kubernetes::ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer};
+use support::ArgumentError;
 
 /// The `loki.rules.kubernetes` component.
 pub type Component = RulerSyncer<LokiRuler>;

@@ -26,14 +26,6 @@ mod sharding;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_server::{GrpcServer, HttpServer},
-    component_metrics::counter,
-    sharding::{ClusteringBlock, ShardRouter},
-    tenant::TenantBlock,
-    tenant_admission,
-};
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -42,6 +34,14 @@ use engine::{
 };
 use service::PushService;
 use sharding::StreamShards;
+use support::{
+    ArgumentError,
+    blocks::http_server::{GrpcServer, HttpServer},
+    component_metrics::counter,
+    sharding::{ClusteringBlock, ShardRouter},
+    tenant::TenantBlock,
+    tenant_admission,
+};
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 

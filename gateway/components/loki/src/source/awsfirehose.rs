@@ -29,12 +29,6 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use common::{
-    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
-    json_size::parsed_size,
-    push_ingest::PushIngest,
-    tenant::TenantBlock,
-};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Labels, LokiEntry, LokiPayload, Payload, Refusal,
@@ -56,6 +50,12 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use protos::lenient;
 use serde::Deserialize;
+use support::{
+    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
+    json_size::parsed_size,
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
+};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 

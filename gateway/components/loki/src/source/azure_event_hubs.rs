@@ -31,19 +31,23 @@ mod resource_logs;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    blocks::http_client::TlsConfig,
-    component_metrics::counter,
-    kafka::{azure_tokens, keep_reading, strategy_warning, tls_provider, wanted, with_password},
-};
+use cloud::azure::{AUTHORITY, AzureIdentity, AzureTokenSource};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::listener::has_port,
     relabel::RelabelRules,
 };
-use kafka::{ClusterSettings, consumer, sasl::SaslMechanism};
+use kafka::{
+    ClusterSettings, consumer,
+    sasl::{SaslMechanism, TokenProvider},
+};
 use resource_logs::MessageSplitter;
+use support::{
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::TlsConfig,
+    component_metrics::counter,
+    kafka::{keep_reading, strategy_warning, tls_provider, wanted, with_password},
+};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
@@ -277,9 +281,27 @@ impl Component {
     }
 }
 
+/// Returns a token provider that uses the Azure identity from the environment.
+///
+/// # Errors
+/// Fails if the HTTP client cannot be created.
+pub(super) fn azure_tokens(scopes: &[String]) -> Result<TokenProvider, ComponentError> {
+    let identity = AzureIdentity::Environment {
+        tenant: String::new(),
+    };
+    let source = Arc::new(AzureTokenSource::new(identity, AUTHORITY, scopes)?);
+    Ok(TokenProvider::new(move || {
+        let source = source.clone();
+        Box::pin(async move {
+            let token = source.token().await?;
+            Ok((token.text, token.until))
+        })
+    }))
+}
+
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -27,11 +27,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    component_metrics::{counter, gauge},
-};
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
@@ -43,6 +38,11 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
 use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use serde::Deserialize;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::{counter, gauge},
+};
 use syntax::Secret;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -461,7 +461,7 @@ fn lines(body: &[u8]) -> Vec<LokiEntry> {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

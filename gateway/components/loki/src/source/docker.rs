@@ -30,12 +30,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    component_metrics::counter,
-    docker::{DockerHost, unused},
-};
 use container::ContainerTailer;
 use engine::{
     discovery::Target,
@@ -44,6 +38,12 @@ use engine::{
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::counter,
+    docker::{DockerHost, unused},
+};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 
@@ -250,7 +250,7 @@ mod tests {
         let text = format!(
             "forward_to = []\ntargets = []\nhost = \"unix:///x\"\nlegacy_positions_file = {path:?}"
         );
-        let arguments = common::testing::decode(&text).unwrap();
+        let arguments = support::testing::decode(&text).unwrap();
         let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
         let imported = component.imported().await.unwrap();
         assert_eq!(
@@ -269,7 +269,7 @@ mod tests {
                 { __meta_docker_container_id = "../x" },
                 { job = "x" },
             ]"#;
-        let arguments: Arguments = common::testing::decode(text).unwrap();
+        let arguments: Arguments = support::testing::decode(text).unwrap();
         let containers = arguments.containers();
         assert_eq!(containers.len(), 1);
         assert_eq!(containers["b"].get("port"), Some("1"));
@@ -281,7 +281,7 @@ mod tests {
             ),
         ] {
             let text = format!("forward_to = []\ntargets = []\n{text}");
-            let error = common::testing::decode::<Arguments>(&text)
+            let error = support::testing::decode::<Arguments>(&text)
                 .map(drop)
                 .unwrap_err();
             assert!(error.contains(words), "{text}: {error}");

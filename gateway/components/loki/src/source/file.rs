@@ -21,15 +21,6 @@ mod metrics;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    charset::Charset,
-    clock,
-    files::{
-        FilePositions, GlobSearch, LabeledPattern, StartPosition, TailContext, TailSource,
-        TailedFiles,
-    },
-};
 use encoding_rs::UTF_8;
 use engine::{
     batch::Labels,
@@ -38,6 +29,15 @@ use engine::{
 };
 use lines::FileLines;
 use metrics::FileSourceMetrics;
+use support::{
+    ArgumentError,
+    charset::Charset,
+    clock,
+    files::{
+        FilePositions, GlobSearch, LabeledPattern, StartPosition, TailContext, TailSource,
+        TailedFiles,
+    },
+};
 use tail::TailStart;
 use tokio_util::sync::CancellationToken;
 
@@ -459,7 +459,7 @@ mod tests {
     fn errors_name_the_invalid_argument() {
         let check = |text: &str| {
             let text = format!("targets = []\nforward_to = []\n{text}");
-            common::testing::decode::<Arguments>(&text)
+            support::testing::decode::<Arguments>(&text)
                 .map(drop)
                 .unwrap_err()
         };

@@ -31,13 +31,13 @@ pub(super) use entry::or_default;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_server::{GrpcServer, HttpServer},
-};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     relabel::RelabelRules,
+};
+use support::{
+    ArgumentError,
+    blocks::http_server::{GrpcServer, HttpServer},
 };
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;

@@ -22,7 +22,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use chunks::ChunkAssembler;
-use common::{ArgumentError, component_metrics::counter};
 use engine::{
     batch::{Codec, Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -32,6 +31,7 @@ use engine::{
 use prometheus_client::metrics::counter::Counter;
 use protos::lenient;
 use serde_json::{Value as Json, value::RawValue};
+use support::{ArgumentError, component_metrics::counter};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -288,7 +288,7 @@ mod tests {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.source.gelf.x", services);
         let text = "forward_to = []\nuse_incoming_timestamp = true";
-        let arguments = common::testing::decode(text).unwrap();
+        let arguments = support::testing::decode(text).unwrap();
         let component = Component::build(arguments, ctx).unwrap();
         let mut reader = GelfDecoder::new(&component);
         let message =

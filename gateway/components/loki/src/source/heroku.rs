@@ -27,12 +27,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
-    component_metrics::counter,
-    push_ingest::PushIngest,
-    tenant::TenantBlock,
-};
 use engine::{
     batch::{Batch, BatchContext, LokiEntry, LokiPayload, Payload, Refusal, Signal},
     delivery::AcceptedBatch,
@@ -47,6 +41,12 @@ use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
+use support::{
+    blocks::http_server::{GrpcServer, HttpRequestHandler, HttpServer},
+    component_metrics::counter,
+    push_ingest::PushIngest,
+    tenant::TenantBlock,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{

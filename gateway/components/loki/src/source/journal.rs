@@ -28,24 +28,24 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::{
-    ArgumentError,
-    component_metrics::counter,
-    go_json,
-    socket_listener::available::{self, read_more},
-};
 use engine::{
     batch::{self, Labels, LokiPayload},
     graph::{self, ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
 use export::{ExportDecoder, JournalEntry};
+use gocompat::go_json;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
 };
 use protos::prometheus::LabelSet;
 use stanza::journal_cursor::{self, JournalCursor};
+use support::{
+    ArgumentError,
+    component_metrics::counter,
+    socket_listener::available::{self, read_more},
+};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStderr, ChildStdout, Command},
@@ -451,7 +451,7 @@ mod tests {
     fn matches_must_be_field_value_pairs() {
         let check = |matches: &str| {
             let text = format!("forward_to = []\nmatches = {matches:?}");
-            common::testing::decode::<Arguments>(&text).map(drop)
+            support::testing::decode::<Arguments>(&text).map(drop)
         };
         assert_eq!(check("_SYSTEMD_UNIT=nginx.service PRIORITY=3"), Ok(()));
         for bad in ["_SYSTEMD_UNIT nginx", "--user", "a=b", "=x", "A=b + C=d"] {

@@ -25,15 +25,6 @@ pub(super) mod records;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    blocks::http_client::TlsConfig,
-    component_metrics::counter,
-    kafka::{
-        azure_tokens, check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings,
-        wanted, with_password,
-    },
-};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     relabel::RelabelRules,
@@ -44,10 +35,20 @@ use kafka::{
     sasl::SaslMechanism,
 };
 use records::{ConverterSettings, RecordConverter, RecordLine};
+use support::{
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::TlsConfig,
+    component_metrics::counter,
+    kafka::{
+        check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings, wanted,
+        with_password,
+    },
+};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{super::LogsReceiver, labeler::EntryLabeler, source_output::SourceOutput};
+use crate::source::azure_event_hubs::azure_tokens;
 
 /// Maximum fetch size. It is the only bound on the memory that librdkafka needs to decompress a
 /// response.
@@ -357,7 +358,7 @@ impl Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

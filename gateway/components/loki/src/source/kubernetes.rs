@@ -22,11 +22,12 @@
 
 use std::sync::Arc;
 
-use common::{kubernetes::ServerArguments, sharding::ClusteringBlock};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
+use kubernetes::ServerArguments;
+use support::sharding::ClusteringBlock;
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 

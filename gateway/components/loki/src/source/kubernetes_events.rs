@@ -25,15 +25,14 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::{
-    ArgumentError, kubernetes::ServerArguments, scrape::status::moment, sharding::ClusteringBlock,
-};
 use engine::{
     cluster::LoadMeter,
     graph::{self, ComponentContext, ComponentError},
 };
 use kube::Client;
+use kubernetes::ServerArguments;
 use line::LineFormat;
+use support::{ArgumentError, scrape::status::moment, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 use watch::NamespaceEventWatch;
@@ -220,7 +219,7 @@ mod tests {
             ("namespaces = [\"\"]", "namespaces"),
         ] {
             let text = format!("forward_to = []\n{text}");
-            let error = common::testing::decode::<Arguments>(&text).map(drop);
+            let error = support::testing::decode::<Arguments>(&text).map(drop);
             let error = error.unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
         }

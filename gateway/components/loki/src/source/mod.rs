@@ -25,7 +25,7 @@ mod readers;
 mod resume;
 pub mod syslog;
 
-use common::{positions, source_output};
+use support::{positions, source_output};
 
 use crate::now;
 

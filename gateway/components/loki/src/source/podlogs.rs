@@ -23,19 +23,17 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    kubernetes::{
-        ApiServerConnection, SelectorBlock, ServerArguments,
-        pod::CachedPod,
-        watch::{self, WatchEventCounters, WatchFactory, WatchStatus, WatchedObjects},
-    },
-    sharding::ClusteringBlock,
-};
 use engine::graph::{self, ComponentContext, ComponentError};
 use find::{ClusterSnapshot, ReconcileReport};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
+use kubernetes::{
+    ApiServerConnection, SelectorBlock, ServerArguments,
+    pod::CachedPod,
+    watch::{self, WatchEventCounters, WatchFactory, WatchStatus, WatchedObjects},
+};
 use resource::PodLogs;
+use support::sharding::ClusteringBlock;
 use syntax::Object;
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -286,7 +284,7 @@ mod tests {
     fn invalid_selectors_are_rejected() {
         let decode = |text: &str| {
             let text = format!("forward_to = []\n{text}");
-            common::testing::decode::<Arguments>(&text)
+            support::testing::decode::<Arguments>(&text)
         };
         for (text, words) in [
             (

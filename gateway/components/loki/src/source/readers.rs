@@ -15,14 +15,14 @@ use std::{
 };
 
 use bytes::Buf;
-use common::sharding::{
-    ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
-};
 use engine::{
     cluster::{HandlerGuard, LoadMeter, RingKey},
     graph::{ComponentContext, ComponentError},
 };
 use protos::Signal;
+use support::sharding::{
+    ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
+};
 use tokio::{
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until},

@@ -1,6 +1,6 @@
 //! Skips already ingested lines of a container log, which can be resumed only by time.
 
-use common::clock;
+use support::clock;
 
 /// Tracks the position in a log. A line is identified by its timestamp and its index among
 /// consecutive lines with that timestamp.

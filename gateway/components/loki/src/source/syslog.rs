@@ -26,13 +26,6 @@ mod reader;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::TlsConfig,
-    component_metrics::counter,
-    rate_limited_log::RateLimitedLog,
-    socket_listener::{self, ListenerContext},
-};
 use engine::{
     batch::Payload,
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -44,6 +37,13 @@ use hosts::HostCache;
 use prometheus_client::metrics::counter::Counter;
 use reader::{SyslogPeer, SyslogReader};
 use stanza::syslog::{CiscoOptions, FrameDecoder, FramingConfig};
+use support::{
+    ArgumentError,
+    blocks::http_client::TlsConfig,
+    component_metrics::counter,
+    rate_limited_log::RateLimitedLog,
+    socket_listener::{self, ListenerContext},
+};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 
@@ -559,7 +559,7 @@ mod tests {
     fn arguments_without_effect_are_rejected() {
         let check = |text: &str| {
             let text = format!("forward_to = []\nlistener {{\n{text}\n}}");
-            common::testing::decode::<Arguments>(&text)
+            support::testing::decode::<Arguments>(&text)
         };
         assert!(check("address = \":514\"").is_ok());
         for (text, words) in [

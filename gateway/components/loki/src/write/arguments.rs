@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::push_endpoint::{self, PushEndpoint},
-};
 use engine::{
     batch::{Codec, MergeSettings, Tenant},
     delivery::{CatchUp, DeliverySettings, EndpointSet, QueueSettings, QueueSize},
     graph::ComponentError,
+};
+use support::{
+    ArgumentError,
+    blocks::push_endpoint::{self, PushEndpoint},
 };
 use syntax::ByteSize;
 
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     fn arguments(text: &str) -> Result<Arguments, String> {
-        common::testing::decode(text)
+        support::testing::decode(text)
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use common::blocks::push_endpoint::PushClient;
 use engine::{
     batch::Tenant,
     delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink, classify},
@@ -10,6 +9,7 @@ use engine::{
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use protos::Signal;
+use support::blocks::push_endpoint::PushClient;
 use tokio::time::Instant;
 
 use super::{arguments::EndpointBlock, metrics::WriteMetrics};

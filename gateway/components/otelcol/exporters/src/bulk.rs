@@ -8,19 +8,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::ArgumentError;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::otlphttp::HttpClientBlock;
+use otelcol_shared::request::parse_url;
 use protos::{Signal, otlp::logs::v1::LogRecord};
 use serde_json::{Value as Json, json};
+use support::ArgumentError;
 use uuid::Uuid;
 
 use self::response::{BulkResponse, DocumentOutcome, RESPONSE_FILTER};
 use crate::{
-    http_client::{PostClient, check_request_status, parse_url},
+    exporter::otlphttp::HttpClientBlock,
+    http_client::{PostClient, check_request_status},
     item::{ItemContext, OtlpItem},
     outcomes::{AttemptOutcomes, busy, deferred},
     records::{EncodeError, RecordChunk, RecordStore, RecordWriter},

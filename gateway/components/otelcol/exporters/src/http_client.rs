@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{ArgumentError, blocks::user};
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, offload},
@@ -21,19 +20,17 @@ use engine::{
     },
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
-use http_body_util::Full;
-use otelcol::{
+use otelcol_shared::{
     AuthHandler, ClientAuth, ClientAuthError,
-    exporter::{
-        blocks::{header_map, limit, ready},
-        otlphttp::HttpClientBlock,
-    },
+    blocks::{header_map, limit, ready},
+    request::http_request,
 };
 use protos::Signal;
+use support::{ArgumentError, blocks::user};
 use syntax::Secret;
 use url::Url;
 
-use crate::outcomes::busy;
+use crate::{exporter::otlphttp::HttpClientBlock, outcomes::busy};
 
 /// How much of a response is searched and quoted for an error message.
 const ERROR_BYTES_MAX: usize = 512;
@@ -206,42 +203,12 @@ impl PostClient {
     }
 }
 
-pub(crate) fn http_request(
-    method: Method,
-    url: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> http::Request<Full<Bytes>> {
-    let mut request = http::Request::new(Full::new(body));
-    *request.method_mut() = method;
-    *request.uri_mut() = url;
-    *request.headers_mut() = headers;
-    request
-}
-
 pub(crate) fn header_value(
     argument: &'static str,
     text: &str,
 ) -> Result<HeaderValue, ArgumentError> {
     HeaderValue::from_str(text)
         .map_err(|_| ArgumentError::new(argument, "is not a valid HTTP header value"))
-}
-
-/// Parses a URL, which gets `default_path` if it has no path.
-pub(crate) fn parse_url(
-    argument: &'static str,
-    text: &str,
-    default_path: &str,
-) -> Result<Url, ArgumentError> {
-    let url = Url::parse(text)
-        .ok()
-        .filter(|url| matches!(url.scheme(), "http" | "https"));
-    let message = "is not a valid URL: expected http://host:port or https://host";
-    let mut url = url.ok_or_else(|| ArgumentError::new(argument, message))?;
-    if url.path() == "/" {
-        url.set_path(default_path);
-    }
-    Ok(url)
 }
 
 /// The client headers that a block's authentication reads.

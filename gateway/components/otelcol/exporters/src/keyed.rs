@@ -1,10 +1,10 @@
 //! Records that an attribute assigns to a file, an object or a tag.
 
-use common::ArgumentError;
 use engine::batch::Codec;
 use indexmap::IndexMap;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protos::otlp::{common::v1::any_value::Value, logs::v1::LogRecord};
+use support::ArgumentError;
 
 use crate::{
     item::ItemContext,

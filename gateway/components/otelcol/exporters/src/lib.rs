@@ -1,11 +1,10 @@
-//! The `otelcol.*` components for backends that do not use OTLP, and the failover connector.
+//! The `otelcol.exporter.*` components.
 //!
-//! The exporters queue OTLP and translate it for each attempt, so their queues and dead letters can
-//! move to any other `otelcol.exporter`.
+//! Exporters for other protocols queue OTLP and translate it for each attempt, so their queues and
+//! dead letters can move to any other `otelcol.exporter`.
 
 mod bulk;
-mod connector;
-mod exporter;
+pub mod exporter;
 mod http_client;
 mod item;
 mod keyed;
@@ -13,9 +12,8 @@ mod outcomes;
 mod partition;
 mod point;
 mod queued;
-mod receiver;
 mod records;
-mod s3;
+mod s3_response;
 pub mod table;
 mod tenant;
 #[cfg(test)]

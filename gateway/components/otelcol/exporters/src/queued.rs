@@ -7,9 +7,9 @@ use engine::{
     delivery::{DeliverySettings, Destination, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
 };
-use otelcol::{
+use otelcol_shared::{
     DebugMetrics,
-    exporter::blocks::{RetryOnFailure, SendingQueue},
+    blocks::{RetryOnFailure, SendingQueue},
     storage::queue_import::QueueImporter,
 };
 use protos::Signal;

@@ -5,7 +5,6 @@ mod retries;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use common::testing::{decode, mock_server};
 use engine::{
     batch::{Codec, MemoryBudget, OtlpFrame, RequestMetadata, Tenant},
     delivery::{DeliveryVerdict, Destination, ExportRequest},
@@ -15,6 +14,7 @@ use engine::{
 };
 use protos::{Budget, Signal};
 use serde_json::{Value as Json, json};
+use support::testing::{decode, mock_server};
 
 use crate::{
     exporter::{clickhouse, elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},

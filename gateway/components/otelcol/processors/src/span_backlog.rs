@@ -56,7 +56,7 @@ impl Consumer for SpanBacklog {
             let mut staged = self.queues.stage_as_it_came(&batch).await?;
             for (_, record) in &mut staged.appends {
                 // Sampling rates must follow the simulated clock of `corten test`.
-                record.accepted_at = common::clock::now();
+                record.accepted_at = support::clock::now();
             }
             self.recent().add(batch.payload.otlp()?);
             Ok(staged)

@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use common::sharding::ShardFormat;
 use engine::{
     batch::{Batch, BatchContext, Refusal, Signal},
     cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
@@ -15,12 +14,14 @@ use engine::{
     graph::ComponentContext,
 };
 use futures::future::{BoxFuture, join, join_all};
+use otelcol_shared::sharding::ShardingKeys;
+use support::sharding::ShardFormat;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
 
-use crate::{sharding::ShardingKeys, span_backlog::SpanBacklog};
+use crate::span_backlog::SpanBacklog;
 
 /// How long exports are repeated after a change of the ring or a failover. Spans are routed without
 /// waiting for an agreement on the ring, so some still reach the previous owner.

@@ -10,10 +10,9 @@ use engine::{
     cluster::ClusterNode,
 };
 use futures::future::join_all;
+use otelcol_shared::sharding::{ShardingKey, ShardingKeys};
 use protos::{Signal, SplitGranularity};
 use ring::RingKey;
-
-use crate::sharding::{ShardingKey, ShardingKeys};
 
 /// The output of a receiver for the data that this node owns.
 pub(crate) struct KeyedOutput {

@@ -11,7 +11,7 @@ const IDENTITY: u32 = 1;
 const COPIES: usize = 2;
 
 /// Decodes a log record or span, and charges it to `memory` while `convert` runs.
-pub(crate) fn with_item<M: Message + Default>(
+pub fn with_item<M: Message + Default>(
     part: RequestPart,
     item: &[u8],
     memory: &mut WorkingMemory,
@@ -21,7 +21,7 @@ pub(crate) fn with_item<M: Message + Default>(
 }
 
 /// Like [`with_item`], for the resource or scope in an entry such as `ResourceLogs` or `ScopeLogs`.
-pub(crate) fn with_identity<M: Message + Default>(
+pub fn with_identity<M: Message + Default>(
     part: RequestPart,
     entry: &[u8],
     memory: &mut WorkingMemory,

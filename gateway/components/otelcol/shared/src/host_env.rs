@@ -3,10 +3,10 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use engine::graph::{ComponentError, ErrorContext};
 use http::{Method, Request, Uri};
 use serde_json::Value as Json;
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 use syntax::stdlib::{Environment, System};
 
 /// Maximum response size. Instance metadata is a few kilobytes.
@@ -14,15 +14,15 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The host environment that detectors inspect.
 #[derive(Clone)]
-pub(crate) struct HostEnvironment {
-    pub(super) environment: Arc<dyn Environment>,
+pub struct HostEnvironment {
+    pub environment: Arc<dyn Environment>,
     /// The root of the file system.
-    pub(super) root: PathBuf,
-    pub(crate) client: HttpClient,
+    pub root: PathBuf,
+    pub client: HttpClient,
     /// Timeout for each request.
-    pub(crate) limit: Duration,
+    pub limit: Duration,
     /// The `host:port` of a mock server that replaces all services in tests.
-    pub(super) mock_address: Option<String>,
+    pub mock_address: Option<String>,
 }
 
 impl HostEnvironment {
@@ -30,7 +30,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
-    pub(crate) fn new(limit: Duration) -> Result<Self, ComponentError> {
+    pub fn new(limit: Duration) -> Result<Self, ComponentError> {
         Ok(Self {
             environment: Arc::new(System),
             root: PathBuf::from("/"),
@@ -41,13 +41,13 @@ impl HostEnvironment {
     }
 
     /// Returns an environment variable unless it is unset or empty.
-    pub(super) fn variable(&self, name: &str) -> Option<String> {
+    pub fn variable(&self, name: &str) -> Option<String> {
         let value = self.environment.variable(name);
         value.filter(|value| !value.is_empty())
     }
 
     /// Reads a file by its absolute path.
-    pub(crate) fn file(&self, path: &str) -> io::Result<String> {
+    pub fn file(&self, path: &str) -> io::Result<String> {
         std::fs::read_to_string(self.root.join(path.trim_start_matches('/')))
     }
 
@@ -55,7 +55,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// Fails if the request fails or the status is not a success.
-    pub(crate) async fn fetch(
+    pub async fn fetch(
         &self,
         method: Method,
         url: &str,
@@ -81,11 +81,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// See [`HostEnvironment::fetch`].
-    pub(crate) async fn get(
-        &self,
-        url: &str,
-        headers: &[(&str, &str)],
-    ) -> Result<String, ComponentError> {
+    pub async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<String, ComponentError> {
         self.fetch(Method::GET, url, headers).await
     }
 
@@ -93,11 +89,7 @@ impl HostEnvironment {
     ///
     /// # Errors
     /// See [`HostEnvironment::fetch`]. Also fails on invalid JSON.
-    pub(super) async fn json(
-        &self,
-        url: &str,
-        headers: &[(&str, &str)],
-    ) -> Result<Json, ComponentError> {
+    pub async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, ComponentError> {
         let text = self.get(url, headers).await?;
         serde_json::from_str(&text).with_context(|| format!("invalid JSON from {url}"))
     }
@@ -111,5 +103,44 @@ impl HostEnvironment {
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let elsewhere = format!("http://{mock_address}{path}").parse();
         elsewhere.map_err(|error: http::uri::InvalidUri| wrong(error.to_string()))
+    }
+}
+
+/// `/etc/os-release`.
+pub struct OsRelease(String);
+
+impl OsRelease {
+    pub fn read(host_env: &HostEnvironment) -> Self {
+        let file = host_env.file("/etc/os-release");
+        Self(
+            file.or_else(|_| host_env.file("/usr/lib/os-release"))
+                .unwrap_or_default(),
+        )
+    }
+
+    pub fn value(&self, name: &str) -> Option<String> {
+        let mut pairs = self.0.lines().filter_map(|line| line.split_once('='));
+        let (_, value) = pairs.find(|(found, _)| found.trim() == name)?;
+        Some(value.trim().trim_matches(['"', '\'']).to_owned())
+    }
+
+    /// The OS version, including the point release on Debian.
+    pub fn version(&self, host_env: &HostEnvironment) -> Option<String> {
+        let is_debian = self.value("ID").as_deref() == Some("debian");
+        let point = host_env
+            .file("/etc/debian_version")
+            .ok()
+            .filter(|_| is_debian);
+        point
+            .map(|version| version.trim().to_owned())
+            .or_else(|| self.value("VERSION_ID"))
+    }
+
+    pub fn description(&self) -> Option<String> {
+        let version = self.value("VERSION").or_else(|| self.value("VERSION_ID"));
+        match (self.value("NAME"), version) {
+            (Some(name), Some(version)) => Some(format!("{name} {version}")),
+            _ => self.value("PRETTY_NAME"),
+        }
     }
 }

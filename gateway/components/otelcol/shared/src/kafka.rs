@@ -5,19 +5,19 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    kafka::{tls_provider, with_password},
-    sigv4::Sigv4Signer,
-};
+use cloud::sigv4::Sigv4Signer;
 use engine::graph::ComponentError;
 use kafka::{
     ClusterSettings,
     sasl::{SaslMechanism, TokenProvider},
 };
+use support::{
+    ArgumentError, ArgumentWarning,
+    kafka::{tls_provider, with_password},
+};
 use syntax::Secret;
 
-use super::exporter::blocks::ClientTlsBlock;
+use crate::blocks::ClientTlsBlock;
 
 /// Authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -249,6 +249,6 @@ pub fn tls_warnings(
         .or(authentication.tls.as_ref())
         .filter(|tls| !tls.insecure);
     tls.map_or_else(Vec::new, |tls| {
-        common::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
+        support::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
     })
 }

@@ -1,32 +1,26 @@
-//! The `otelcol.*` components and their shared code.
+//! Code shared by the `otelcol.*` components.
 
-pub mod auth;
-pub mod connector;
+pub mod blocks;
 pub mod debug_metrics;
-mod decoded;
-pub mod exporter;
-pub mod extension;
+pub mod decoded;
+pub mod host_env;
 #[cfg(feature = "kafka")]
 pub mod kafka;
-mod keyed_output;
 pub mod logfmt;
 pub mod output;
-pub mod processor;
-mod read_only_server;
-pub mod receiver;
+pub mod read_only_server;
+pub mod request;
+pub mod s3;
+pub mod server_settings;
 pub mod severity;
 pub mod sharding;
-mod span_backlog;
-mod span_transfer;
 pub mod statements;
 pub mod storage;
-mod string_value;
-pub mod table;
+pub mod string_value;
+pub mod text;
 
-pub use common::{handler, tls::ServerTlsBlock};
 pub use debug_metrics::DebugMetrics;
 pub use engine::graph::ConsumerHandle;
 pub use handler::{AuthHandler, ClientAuth, ClientAuthError, ServerAuth};
 pub use output::{OutputBlock, ProfilesOutputBlock};
-
-use common::rate_limited_log;
+pub use support::{handler, tls::ServerTlsBlock};

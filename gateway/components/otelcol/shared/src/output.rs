@@ -1,10 +1,10 @@
 //! The `output` block.
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, Signal},
     graph::{ComponentContext, ConsumerHandle, Fanout},
 };
+use support::ArgumentError;
 
 /// Where to send telemetry. A receiver rejects a signal that has no consumer.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::{
@@ -15,19 +14,20 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header::ALLOW, request::Parts,
 };
 use hyper::body::Incoming;
+use support::{ArgumentError, identity::ClientIdentifier};
 use tokio_util::sync::CancellationToken;
 
-use crate::{AuthHandler, ServerTlsBlock, receiver::ClientIdentifier};
+use crate::{AuthHandler, ServerTlsBlock};
 
 /// Responds to authenticated requests.
-pub(crate) trait ReadHandler: Send + Sync + 'static {
+pub trait ReadHandler: Send + Sync + 'static {
     fn respond(&self, head: &Parts) -> impl Future<Output = HttpResponse> + Send;
 }
 
 /// Arguments of a read-only HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub(crate) struct ReadOnlyServer {
+pub struct ReadOnlyServer {
     /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
     auth: Option<AuthHandler>,
@@ -53,13 +53,13 @@ pub(crate) struct ReadOnlyServer {
 }
 
 /// Validates an `endpoint` argument.
-pub(crate) fn check_endpoint(endpoint: &str) -> Result<(), ArgumentError> {
+pub fn check_endpoint(endpoint: &str) -> Result<(), ArgumentError> {
     let address = ListenAddress::new("tcp", endpoint).map(drop);
     address.map_err(|error| ArgumentError::new("endpoint", error))
 }
 
 /// The response for any path other than `served`.
-pub(crate) fn not_found(served: &str) -> HttpResponse {
+pub fn not_found(served: &str) -> HttpResponse {
     plain(
         StatusCode::NOT_FOUND,
         format!("not found; this port serves {served}\n"),
@@ -78,7 +78,7 @@ impl ReadOnlyServer {
     }
 
     /// Loads the certificates and the auth handler. `build` calls this to reject an invalid reload.
-    pub(crate) fn load(&self) -> Result<(ServerConfig, ClientIdentifier), ComponentError> {
+    pub fn load(&self) -> Result<(ServerConfig, ClientIdentifier), ComponentError> {
         let (versions, defaults) = (HttpVersions::All, ServerLimits::default());
         let tls = self
             .tls
@@ -105,7 +105,7 @@ impl ReadOnlyServer {
     }
 
     /// Serves requests until `stop` is cancelled.
-    pub(crate) async fn serve(
+    pub async fn serve(
         &self,
         endpoint: &str,
         ctx: &ComponentContext,
@@ -133,7 +133,7 @@ impl ReadOnlyServer {
 }
 
 /// Parses a `response_headers` argument.
-pub(crate) fn parse_response_headers(
+pub fn parse_response_headers(
     headers: &BTreeMap<String, String>,
 ) -> Result<HeaderMap, ArgumentError> {
     let mut parsed = HeaderMap::new();

@@ -1,14 +1,10 @@
 //! The layout of an archive in S3, and the client that the exporter and the receiver share.
 
-pub(crate) mod object_id;
-pub(crate) mod response;
+pub mod object_id;
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    sigv4::{self, Sigv4, Sigv4Signer},
-};
+use cloud::sigv4::{self, Sigv4, Sigv4Signer};
 use engine::{
     graph::ComponentError,
     net::{
@@ -21,9 +17,10 @@ use engine::{
 use http::{Uri, uri::InvalidUri};
 use jiff::{Timestamp, fmt::strtime, tz::TimeZone};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use support::ArgumentError;
 use url::{Position, Url};
 
-use crate::http_client::parse_url;
+use crate::request::parse_url;
 
 /// The characters that Signature Version 4 requires to be encoded.
 const QUERY_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
@@ -41,13 +38,13 @@ const IDLE_CONNECTIONS: usize = 10;
 
 /// The location of an archive.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
-pub(crate) struct ArchiveArguments {
+pub struct ArchiveArguments {
     /// The bucket.
     #[attr]
-    pub(crate) s3_bucket: String,
+    pub s3_bucket: String,
     /// The directory in the bucket.
     #[attr(default)]
-    pub(crate) s3_prefix: String,
+    pub s3_prefix: String,
     /// The `strftime` format of the directories below the prefix.
     #[attr(default = "year=%Y/month=%m/day=%d/hour=%H/minute=%M")]
     s3_partition_format: String,
@@ -73,7 +70,7 @@ pub(crate) struct ArchiveArguments {
 
 impl ArchiveArguments {
     /// A whole bucket, without partitions.
-    pub(crate) fn of_bucket(
+    pub fn of_bucket(
         bucket: &str,
         region: &str,
         endpoint: &str,
@@ -89,24 +86,21 @@ impl ArchiveArguments {
     }
 }
 
-pub(crate) struct S3Archive {
-    pub(crate) arguments: ArchiveArguments,
-    pub(crate) client: PooledClient,
-    pub(crate) signer: Sigv4Signer,
+pub struct S3Archive {
+    pub arguments: ArchiveArguments,
+    pub client: PooledClient,
+    pub signer: Sigv4Signer,
     endpoint: Url,
     zone: TimeZone,
 }
 
 impl S3Archive {
-    pub(crate) fn new(
-        arguments: &ArchiveArguments,
-        disable_ssl: bool,
-    ) -> Result<Self, ComponentError> {
+    pub fn new(arguments: &ArchiveArguments, disable_ssl: bool) -> Result<Self, ComponentError> {
         let credentials = Sigv4::of_role(&arguments.region, (&arguments.role_arn, ""), false);
         Self::with_credentials(arguments, disable_ssl, credentials)
     }
 
-    pub(crate) fn with_credentials(
+    pub fn with_credentials(
         arguments: &ArchiveArguments,
         disable_ssl: bool,
         credentials: Sigv4,
@@ -169,7 +163,7 @@ impl S3Archive {
     }
 
     /// The start of the keys for this time, up to the name of the signal.
-    pub(crate) fn key_prefix(&self, directory: &str, time: Timestamp) -> String {
+    pub fn key_prefix(&self, directory: &str, time: Timestamp) -> String {
         let time = time.to_zoned(self.zone.clone());
         let path = format!(
             "{directory}/{}",
@@ -185,12 +179,7 @@ impl S3Archive {
     }
 
     /// The URL of an object, or of the bucket if `key` is empty.
-    pub(crate) fn url(
-        &self,
-        bucket: &str,
-        key: &str,
-        query: &[(&str, &str)],
-    ) -> Result<Uri, InvalidUri> {
+    pub fn url(&self, bucket: &str, key: &str, query: &[(&str, &str)]) -> Result<Uri, InvalidUri> {
         let (scheme, key) = (
             self.endpoint.scheme(),
             utf8_percent_encode(key, PATH_ENCODED),
@@ -219,12 +208,20 @@ impl S3Archive {
 }
 
 /// Whether a string is safe as the bucket in a host name or a path.
-pub(crate) fn is_bucket_name(name: &str) -> bool {
+pub fn is_bucket_name(name: &str) -> bool {
     name.len() <= 63
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+}
+
+/// The body of an error response.
+#[derive(Default, serde::Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ErrorResponse {
+    pub code: String,
+    pub message: String,
 }
 
 #[cfg(test)]
@@ -234,7 +231,7 @@ mod tests {
     #[test]
     fn builds_keys_and_urls() {
         let text = "s3_bucket = \"b\"\nendpoint = \"s3.example\"\ns3_partition_timezone = \"UTC\"\nfile_prefix = \"f\"";
-        let archive = S3Archive::new(&common::testing::decode(text).unwrap(), true).unwrap();
+        let archive = S3Archive::new(&support::testing::decode(text).unwrap(), true).unwrap();
         assert_eq!(
             archive.key_prefix("/a/../b/", Timestamp::UNIX_EPOCH),
             "a/b/year=1970/month=01/day=01/hour=00/minute=00/f"

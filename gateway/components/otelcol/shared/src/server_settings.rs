@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::Codec,
     graph::ComponentError,
@@ -13,9 +12,10 @@ use engine::{
         server::{HttpVersions, ServerLimits, connection_limit},
     },
 };
+use support::ArgumentError;
 use syntax::ByteSize;
 
-use super::super::{AuthHandler, ServerTlsBlock};
+use crate::{AuthHandler, ServerTlsBlock};
 
 /// The gRPC message size limit if the argument is zero, which is gRPC's own default.
 const GRPC_MESSAGE_SIZE: u64 = 4 << 20;

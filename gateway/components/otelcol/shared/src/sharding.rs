@@ -1,8 +1,6 @@
 //! Shards OTLP requests by trace, resource or service, without decoding them.
 
 use bytes::Bytes;
-use common::sharding::ShardFormat;
-pub use common::sharding::ShardRouter as Sharing;
 use engine::{
     batch::{self, OtlpPayload, OtlpProfilesPayload, Payload, Refusal},
     cluster::Workload,
@@ -10,6 +8,8 @@ use engine::{
 };
 use protos::{Resource, Signal, Span, SplitGranularity};
 use ring::{Ring, RingKey};
+use support::sharding::ShardFormat;
+pub use support::sharding::ShardRouter as Sharing;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The sharding key of each signal.
@@ -39,7 +39,7 @@ pub enum ShardingKey {
 
 impl ShardingKeys {
     /// The keys of a component that needs whole traces.
-    pub(crate) const BY_TRACE: Self = Self {
+    pub const BY_TRACE: Self = Self {
         logs: ShardingKey::Resource,
         metrics: ShardingKey::Resource,
         traces: ShardingKey::TraceId,
@@ -63,7 +63,7 @@ impl ShardingKey {
     }
 
     /// The ring key of an encoded resource or span.
-    pub(crate) fn of(self, piece: &[u8]) -> RingKey {
+    pub fn of(self, piece: &[u8]) -> RingKey {
         match self {
             Self::Resource => RingKey::from_hash(resource(piece)),
             Self::Service => service(piece),

@@ -5,15 +5,16 @@ use engine::{batch::BatchContext, relabel::search};
 use ottl::{ClientInfo, ContextLevel, EvalError, RegexError, StatementError};
 use protos::Signal;
 use regex::Regex;
+use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 use tokio::time::Instant;
 
-use super::{handler::attribute_key, rate_limited_log::RateLimitedLog};
+use super::handler::attribute_key;
 
 /// What to do when a statement or condition fails.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
-pub(super) enum ErrorMode {
+pub enum ErrorMode {
     /// Log the error and continue with the next one.
     #[keyword("ignore")]
     Ignore,
@@ -38,7 +39,7 @@ impl From<ErrorMode> for ottl::ErrorMode {
 /// The OTTL context of statements or conditions.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
-pub(super) enum StatementContext {
+pub enum StatementContext {
     /// Resources.
     #[keyword("resource")]
     Resource,
@@ -77,10 +78,10 @@ impl From<StatementContext> for ContextLevel {
 }
 
 /// Signals as const parameters, which tell a block type which signal its statements apply to.
-pub(super) const LOGS: usize = Signal::Logs as usize;
-pub(super) const METRICS: usize = Signal::Metrics as usize;
-pub(super) const TRACES: usize = Signal::Traces as usize;
-pub(super) const PROFILES: usize = Signal::ALL.len();
+pub const LOGS: usize = Signal::Logs as usize;
+pub const METRICS: usize = Signal::Metrics as usize;
+pub const TRACES: usize = Signal::Traces as usize;
+pub const PROFILES: usize = Signal::ALL.len();
 
 /// Compiles the regular expressions of functions such as `IsMatch`.
 pub fn pattern(source: &str) -> Result<Regex, RegexError> {
@@ -88,7 +89,7 @@ pub fn pattern(source: &str) -> Result<Regex, RegexError> {
 }
 
 /// Converts OTTL errors to diagnostics that point into the list elements they came from.
-pub(super) fn explain(wrong: &[StatementError], lists: &[(&'static str, &[String])]) -> Invalid {
+pub fn explain(wrong: &[StatementError], lists: &[(&'static str, &[String])]) -> Invalid {
     let placed = |wrong: &StatementError| {
         let place = lists.iter().find_map(|(name, texts)| {
             let element = texts.iter().position(|text| *text == wrong.text)?;
@@ -105,13 +106,13 @@ pub(super) fn explain(wrong: &[StatementError], lists: &[(&'static str, &[String
 }
 
 /// Joins errors into one line.
-pub(super) fn sentence(wrong: &[StatementError]) -> String {
+pub fn sentence(wrong: &[StatementError]) -> String {
     let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
     each.join("; ")
 }
 
 /// Returns the client information that statements can read.
-pub(super) fn client(context: &BatchContext) -> ClientInfo {
+pub fn client(context: &BatchContext) -> ClientInfo {
     let mut client = ClientInfo {
         address: context.client,
         ..ClientInfo::default()
@@ -133,7 +134,7 @@ pub(super) fn client(context: &BatchContext) -> ClientInfo {
 }
 
 /// Counts a failed statement or condition and logs it, rate-limited.
-pub(super) fn report_failures(
+pub fn report_failures(
     failures: &RateLimitedLog,
     component: &str,
     statement: &str,

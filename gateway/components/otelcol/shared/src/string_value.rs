@@ -2,13 +2,13 @@
 
 use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 
-pub(crate) fn string_value(text: impl Into<String>) -> AnyValue {
+pub fn string_value(text: impl Into<String>) -> AnyValue {
     AnyValue {
         value: Some(Value::StringValue(text.into())),
     }
 }
 
-pub(crate) fn string_attribute(key: &str, text: impl Into<String>) -> KeyValue {
+pub fn string_attribute(key: &str, text: impl Into<String>) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(string_value(text)),

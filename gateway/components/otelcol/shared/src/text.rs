@@ -8,7 +8,7 @@ use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 use serde_json::json;
 
 /// Formats a value with its type: `Str(a)`, `Map({"a":1})`.
-pub(super) fn typed(value: Option<&AnyValue>) -> String {
+pub fn typed(value: Option<&AnyValue>) -> String {
     let kind = match value.and_then(|value| value.value.as_ref()) {
         None => return "Empty()".to_owned(),
         Some(Value::StringValue(_) | Value::StringValueStrindex(_)) => "Str",
@@ -23,7 +23,7 @@ pub(super) fn typed(value: Option<&AnyValue>) -> String {
 }
 
 /// Formats a value without its type. Lists and maps become JSON.
-pub(crate) fn plain(value: Option<&AnyValue>) -> String {
+pub fn plain(value: Option<&AnyValue>) -> String {
     match json_value(value) {
         serde_json::Value::Null => String::new(),
         serde_json::Value::String(text) => text,
@@ -32,7 +32,7 @@ pub(crate) fn plain(value: Option<&AnyValue>) -> String {
 }
 
 /// Converts a value to JSON.
-pub(in super::super) fn json_value(value: Option<&AnyValue>) -> serde_json::Value {
+pub fn json_value(value: Option<&AnyValue>) -> serde_json::Value {
     match value.and_then(|value| value.value.as_ref()) {
         None => serde_json::Value::Null,
         Some(Value::StringValue(text)) => json!(text),
@@ -57,7 +57,7 @@ pub(in super::super) fn json_value(value: Option<&AnyValue>) -> serde_json::Valu
 }
 
 /// Formats attributes as ` a=1 b=2`, with a space before each.
-pub(super) fn pairs(attributes: &[KeyValue]) -> String {
+pub fn pairs(attributes: &[KeyValue]) -> String {
     attributes.iter().fold(String::new(), |mut text, pair| {
         let _ = write!(text, " {}={}", pair.key, plain(pair.value.as_ref()));
         text
@@ -65,12 +65,12 @@ pub(super) fn pairs(attributes: &[KeyValue]) -> String {
 }
 
 /// Encodes an ID as hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }
 
 /// Formats a time like Go: `2023-11-11 04:49:03.50935117 +0000 UTC`.
-pub(super) fn time(unix_nanoseconds: u64) -> String {
+pub fn time(unix_nanoseconds: u64) -> String {
     let (seconds, nanoseconds) = (
         unix_nanoseconds / 1_000_000_000,
         unix_nanoseconds % 1_000_000_000,

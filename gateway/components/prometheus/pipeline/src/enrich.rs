@@ -16,13 +16,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::enrich::TargetMatcher;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
     discovery::Target,
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
+use support::enrich::TargetMatcher;
 
 use super::{MetricsReceiver, ReceiverExports, fanout};
 
@@ -160,7 +160,7 @@ mod tests {
             ]
             {text}"#
         );
-        common::testing::decode(&text)
+        support::testing::decode(&text)
     }
 
     #[test]

@@ -1,10 +1,8 @@
-//! The `prometheus.*` components.
+//! Components that scrape, receive, process and write Prometheus metrics.
 
 pub mod aggregate;
 pub mod echo;
 pub mod enrich;
-pub mod exporter;
-pub mod operator;
 pub mod receive_http;
 pub mod relabel;
 pub mod remote_write;
@@ -12,7 +10,7 @@ pub mod scrape;
 pub mod table;
 pub mod tenant;
 
-pub use common::receivers::prometheus::{MetricsReceiver, ReceiverExports, fanout};
+pub use support::receivers::prometheus::{MetricsReceiver, ReceiverExports, fanout};
 
 use engine::batch::PrometheusPayload;
 

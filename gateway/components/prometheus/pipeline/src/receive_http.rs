@@ -26,13 +26,6 @@ mod sharding;
 
 use std::sync::Arc;
 
-use common::{
-    ArgumentError,
-    blocks::http_server::{GrpcServer, HttpServer},
-    push_ingest::PushIngest,
-    sharding::{ClusteringBlock, ShardRouter},
-    tenant::TenantBlock,
-};
 use engine::{
     batch::Signal,
     delivery::Intake,
@@ -41,6 +34,13 @@ use engine::{
 use protos::prometheus::Version;
 use service::RemoteWriteService;
 use sharding::SeriesShards;
+use support::{
+    ArgumentError,
+    blocks::http_server::{GrpcServer, HttpServer},
+    push_ingest::PushIngest,
+    sharding::{ClusteringBlock, ShardRouter},
+    tenant::TenantBlock,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{MetricsReceiver, fanout};

@@ -28,11 +28,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError,
-    blocks::rule::{self, RuleBlock},
-    component_metrics,
-};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
@@ -40,6 +35,11 @@ use engine::{
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
+use support::{
+    ArgumentError,
+    blocks::rule::{self, RuleBlock},
+    component_metrics,
+};
 use tokio::time::Instant;
 
 use super::{MetricsReceiver, fanout};

@@ -34,7 +34,12 @@ mod target;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
+use engine::{
+    discovery::Target,
+    graph::{self, ComponentContext, ComponentError, Health},
+};
+use failures::FailureLog;
+use support::{
     ArgumentError,
     blocks::{
         http_client::{HttpClient, HttpClientArguments},
@@ -43,19 +48,14 @@ use common::{
     scrape::{schedule, status::TargetStatuses},
     sharding::{ClusteringBlock, HandoffInbox},
 };
-use engine::{
-    discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
-};
-use failures::FailureLog;
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
 use crate::MetricsReceiver;
-pub(super) use job::{JobContext, ReloadState};
+pub use job::{JobContext, ReloadState};
 use limits::{NameValidation, ScrapeLimits};
-pub(super) use protocol::ScrapeProtocol;
-pub(super) use target::one as resolve_one;
+pub use protocol::ScrapeProtocol;
+pub use target::one as resolve_one;
 
 /// Arguments of `prometheus.scrape`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -63,125 +63,125 @@ pub(super) use target::one as resolve_one;
 pub struct Arguments {
     /// Receivers to forward the scraped series to.
     #[attr]
-    pub(super) forward_to: Vec<MetricsReceiver>,
+    pub forward_to: Vec<MetricsReceiver>,
     /// Targets to scrape. Each needs an `__address__` label. The labels `__scrape_native_histograms__`,
     /// `__always_scrape_classic_histograms__` and `__convert_classic_histograms_to_nhcb__` override
     /// the histogram arguments for one target.
     #[attr]
-    pub(super) targets: Vec<Target>,
+    pub targets: Vec<Target>,
     #[squash]
-    pub(super) client: HttpClientArguments,
+    pub client: HttpClientArguments,
     /// Maximum size of an uncompressed response body. 0 means no limit.
     #[attr(default = "0B")]
-    pub(super) body_size_limit: ByteSize,
+    pub body_size_limit: ByteSize,
     /// Distributes targets across the nodes of the cluster.
     #[block]
-    pub(super) clustering: Option<ClusteringBlock>,
+    pub clustering: Option<ClusteringBlock>,
     /// Converts classic histograms to native histograms with custom buckets. Sending them requires
     /// remote write 2.0.
     #[attr(default = false)]
-    pub(super) convert_classic_histograms_to_nhcb: bool,
+    pub convert_classic_histograms_to_nhcb: bool,
     /// Requests gzip-compressed responses.
     #[attr(default = true)]
-    pub(super) enable_compression: bool,
+    pub enable_compression: bool,
     /// Deprecated way to prefer the protobuf format and scrape native histograms. Use
     /// `scrape_protocols` and `scrape_native_histograms`.
     #[attr(default = false)]
-    pub(super) enable_protobuf_negotiation: bool,
+    pub enable_protobuf_negotiation: bool,
     /// Adds the metric's type and unit as the labels `__type__` and `__unit__`.
     #[attr(default = false)]
-    pub(super) enable_type_and_unit_labels: bool,
+    pub enable_type_and_unit_labels: bool,
     /// Adds `scrape_timeout_seconds`, `scrape_sample_limit` and `scrape_body_size_bytes` for each
     /// target.
     #[attr(default = false)]
-    pub(super) extra_metrics: bool,
+    pub extra_metrics: bool,
     /// Keeps a scraped label that conflicts with a target label. Otherwise the scraped label is
     /// renamed to `exported_<name>`.
     #[attr(default = false)]
-    pub(super) honor_labels: bool,
+    pub honor_labels: bool,
     /// Forwards metric metadata (HELP, type and unit) with each scrape.
     #[attr(default = false)]
-    pub(super) honor_metadata: bool,
+    pub honor_metadata: bool,
     /// Uses timestamps exposed by the target instead of the scrape time.
     #[attr(default = true)]
-    pub(super) honor_timestamps: bool,
+    pub honor_timestamps: bool,
     /// Value of the `job` label for targets that have none. Defaults to the component ID.
     #[attr(default)]
-    pub(super) job_name: String,
+    pub job_name: String,
     /// Maximum number of labels per series. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) label_limit: u64,
+    pub label_limit: u64,
     /// Maximum length of a label name, in bytes. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) label_name_length_limit: u64,
+    pub label_name_length_limit: u64,
     /// Maximum length of a label value, in bytes. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) label_value_length_limit: u64,
+    pub label_value_length_limit: u64,
     /// Escaping to request for names outside the legacy character set: `allow-utf-8`,
     /// `underscores`, `dots` or `values`.
     #[attr(default)]
-    pub(super) metric_name_escaping_scheme: String,
+    pub metric_name_escaping_scheme: String,
     /// Validation scheme for metric and label names: `legacy` or `utf8`.
     #[attr(default = NameValidation::Legacy)]
-    pub(super) metric_name_validation_scheme: NameValidation,
+    pub metric_name_validation_scheme: NameValidation,
     /// A relabeling rule for scraped series, as in Prometheus's `metric_relabel_configs`. It runs
     /// before the limits are checked, and does not apply to `up` and the `scrape_*` series. Specific
     /// to Corten.
     #[block(name = "metric_relabel_config")]
-    pub(super) metric_relabel_configs: Vec<RuleBlock>,
+    pub metric_relabel_configs: Vec<RuleBlock>,
     /// HTTP path to scrape.
     #[attr(default = "/metrics")]
-    pub(super) metrics_path: String,
+    pub metrics_path: String,
     /// Maximum number of buckets in a native histogram. The resolution is reduced to fit; if that
     /// is not enough, the scrape fails. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) native_histogram_bucket_limit: u64,
+    pub native_histogram_bucket_limit: u64,
     /// Minimum growth factor between native histogram buckets. Finer histograms have their
     /// resolution reduced. 0 means no limit.
     #[attr(default = 0.0)]
-    pub(super) native_histogram_min_bucket_factor: f64,
+    pub native_histogram_min_bucket_factor: f64,
     /// URL query parameters to send with each scrape.
     #[attr(default)]
-    pub(super) params: BTreeMap<String, Vec<String>>,
+    pub params: BTreeMap<String, Vec<String>>,
     /// Maximum number of samples per scrape. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) sample_limit: u64,
+    pub sample_limit: u64,
     /// URL scheme: `http` or `https`.
     #[attr(default = "http")]
-    pub(super) scheme: String,
+    pub scheme: String,
     /// Also keeps the classic series of native histograms, and of histograms converted by
     /// `convert_classic_histograms_to_nhcb`.
     #[attr(default = false)]
-    pub(super) scrape_classic_histograms: bool,
+    pub scrape_classic_histograms: bool,
     /// File to log failed scrapes to, as JSON lines.
     #[attr(default)]
-    pub(super) scrape_failure_log_file: String,
+    pub scrape_failure_log_file: String,
     /// Format to assume if a response has a missing or unknown `Content-Type`. If set to `""`, such
     /// a scrape fails.
     #[attr(default = ScrapeProtocol::Text0)]
-    pub(super) scrape_fallback_protocol: ScrapeProtocol,
+    pub scrape_fallback_protocol: ScrapeProtocol,
     /// Interval between scrapes of a target.
     #[attr(default = "60s")]
-    pub(super) scrape_interval: Duration,
+    pub scrape_interval: Duration,
     /// Scrapes native histograms, which requires the protobuf format.
     #[attr(default = false)]
-    pub(super) scrape_native_histograms: bool,
+    pub scrape_native_histograms: bool,
     /// Formats to negotiate with targets, in order of preference.
     #[attr(default = ["OpenMetricsText1.0.0", "OpenMetricsText0.0.1", "PrometheusText1.0.0", "PrometheusText0.0.4"])]
-    pub(super) scrape_protocols: Vec<ScrapeProtocol>,
+    pub scrape_protocols: Vec<ScrapeProtocol>,
     /// Timeout for each scrape.
     #[attr(default = "10s")]
-    pub(super) scrape_timeout: Duration,
+    pub scrape_timeout: Duration,
     /// Inserts a zero sample at a series' start timestamp, if the series started after this
     /// component did. OpenMetrics `_created` series supply the timestamp and are not forwarded.
     #[attr(default = false)]
-    pub(super) start_timestamp_zero_ingestion: bool,
+    pub start_timestamp_zero_ingestion: bool,
     /// Maximum number of targets. If it is exceeded, no target is scraped. 0 means no limit.
     #[attr(default = 0)]
-    pub(super) target_limit: u64,
+    pub target_limit: u64,
     /// Writes staleness markers for series with explicit timestamps when they disappear.
     #[attr(default = false)]
-    pub(super) track_timestamps_staleness: bool,
+    pub track_timestamps_staleness: bool,
 }
 
 impl Default for Arguments {
@@ -229,7 +229,7 @@ impl Default for Arguments {
 }
 
 impl Arguments {
-    pub(super) fn check(&self) -> Result<(), ArgumentError> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         if self.scrape_interval.is_zero() {
             return Err(ArgumentError::new(
                 "scrape_interval",
@@ -435,7 +435,7 @@ mod tests {
     #[test]
     fn default_matches_empty_block() {
         let text = "targets = []\nforward_to = []";
-        let decoded = common::testing::decode::<Arguments>(text).unwrap();
+        let decoded = support::testing::decode::<Arguments>(text).unwrap();
         assert_eq!(decoded, Arguments::default());
     }
 }

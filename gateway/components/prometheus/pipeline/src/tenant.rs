@@ -16,11 +16,11 @@
 
 use std::sync::Arc;
 
-use common::tenant_splitter::{SplitterArguments, TenantSplitter};
 use engine::{
     batch::Consumer,
     graph::{ComponentContext, ComponentPort},
 };
+use support::tenant_splitter::{SplitterArguments, TenantSplitter};
 
 use crate::{MetricsReceiver, ReceiverExports, fanout};
 

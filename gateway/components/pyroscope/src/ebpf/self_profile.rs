@@ -2,10 +2,10 @@
 
 use std::{io::ErrorKind, process, thread::sleep, time::Duration};
 
-use common::clock;
 use engine::graph::ComponentError;
 use profiler::{DemangleMode, Profiler};
 use protos::pprof::Times;
+use support::clock;
 use tokio::time::Instant;
 
 use super::profiles::{RenderOptions, whole};

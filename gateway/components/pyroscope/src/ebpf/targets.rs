@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use common::scrape::target::given;
 use engine::{batch::Labels, discovery::Target};
+use support::scrape::target::given;
 
 use crate::{
     labels::{NAME, SERVICE_NAME},

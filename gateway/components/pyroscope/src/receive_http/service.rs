@@ -3,7 +3,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use common::{blocks::http_server::HttpRequestHandler, push_ingest::PushIngest};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
@@ -19,6 +18,7 @@ use http::{
 };
 use http_body_util::Either;
 use hyper::body::Incoming;
+use support::{blocks::http_server::HttpRequestHandler, push_ingest::PushIngest};
 
 use super::{
     protocol::{Body, PushProtocol},

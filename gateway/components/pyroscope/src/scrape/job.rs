@@ -3,15 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    blocks::http_client::HttpClient,
-    component_metrics::{counter, gauge},
-    scrape::{
-        output::ScrapeOutput,
-        schedule::{self, Scraper},
-        target::ResolvedTarget,
-    },
-};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, MemoryReservation,
@@ -23,6 +14,15 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::pprof::Delta;
+use support::{
+    blocks::http_client::HttpClient,
+    component_metrics::{counter, gauge},
+    scrape::{
+        output::ScrapeOutput,
+        schedule::{self, Scraper},
+        target::ResolvedTarget,
+    },
+};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

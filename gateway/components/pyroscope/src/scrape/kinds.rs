@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     fn paths(text: &str) -> Vec<(String, String, bool)> {
-        let config: ProfilingConfig = common::testing::decode(text).unwrap();
+        let config: ProfilingConfig = support::testing::decode(text).unwrap();
         let kinds = config.kinds().into_iter();
         kinds
             .map(|kind| (kind.name, kind.path, kind.lasts))

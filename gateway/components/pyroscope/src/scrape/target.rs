@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::scrape::target::{ResolvedTarget, address, given, owned, query, sort, url};
 use engine::{discovery::Target, graph::ComponentError};
+use support::scrape::target::{ResolvedTarget, address, given, owned, query, sort, url};
 
 use super::{
     Arguments,
@@ -117,7 +117,7 @@ mod tests {
 
     fn resolved(targets: &str, more: &str) -> (Vec<ResolvedTarget>, Vec<String>) {
         let text = format!("targets = [{targets}]\nforward_to = []\n{more}");
-        resolve(&common::testing::decode(&text).unwrap())
+        resolve(&support::testing::decode(&text).unwrap())
     }
 
     fn urls(targets: &str, more: &str) -> Vec<String> {

@@ -2,7 +2,6 @@
 
 use std::time::SystemTime;
 
-use common::blocks::push_endpoint::{PushClient, PushEndpoint};
 use engine::{
     batch::{RequestMetadata, Signal, Tenant},
     delivery::{
@@ -14,6 +13,7 @@ use engine::{
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header, uri::PathAndQuery};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use support::blocks::push_endpoint::{PushClient, PushEndpoint};
 use tokio::time::Instant;
 use tonic::Code;
 

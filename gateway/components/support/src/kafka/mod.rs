@@ -12,18 +12,14 @@ use engine::{
 };
 use kafka::{
     consumer::{AssignmentStrategy, ConsumedRecord, TopicSubscription},
-    sasl::{SaslMechanism, TokenProvider},
+    sasl::SaslMechanism,
 };
 use regex::Regex;
 pub use tls::{tls_provider, tls_warnings};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    ArgumentWarning,
-    azure::{AUTHORITY, AzureIdentity, AzureTokenSource},
-    blocks::http_client::HttpClientError,
-};
+use crate::ArgumentWarning;
 
 /// An invalid argument of a Kafka component. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -117,24 +113,6 @@ pub fn with_password(
         user: user.to_owned(),
         password: password.to_owned(),
     })
-}
-
-/// Returns a token provider that uses the Azure identity from the environment.
-///
-/// # Errors
-/// Fails if the HTTP client cannot be created.
-pub fn azure_tokens(scopes: &[String]) -> Result<TokenProvider, HttpClientError> {
-    let identity = AzureIdentity::Environment {
-        tenant: String::new(),
-    };
-    let source = Arc::new(AzureTokenSource::new(identity, AUTHORITY, scopes)?);
-    Ok(TokenProvider::new(move || {
-        let source = source.clone();
-        Box::pin(async move {
-            let token = source.token().await?;
-            Ok((token.text, token.until))
-        })
-    }))
 }
 
 /// Returns a warning on `argument` if the client cannot offer exactly these strategies.

@@ -188,9 +188,8 @@ fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), TemplateError>
         ends.then_some(at)
     });
     let end = end.ok_or_else(|| TemplateError::parse("a quoted string is not closed"))?;
-    let mut reader = crate::labels::LabelTokenizer::new(&text[..=end]);
-    let inner = reader.quoted().map_err(TemplateError::parse)?;
-    let inner = inner.unwrap_or_default();
+    let literal = crate::quoted::unquote_prefix(&text[..=end]).map_err(TemplateError::parse)?;
+    let (inner, _) = literal.unwrap_or_default();
     let token = match (quote, inner.chars().next()) {
         ('\'', Some(letter)) => ActionToken::Int(i64::from(u32::from(letter))),
         _ => ActionToken::Text(inner),

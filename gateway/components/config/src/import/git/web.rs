@@ -13,7 +13,6 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
-use common::blocks::http_client::resolve;
 use engine::graph::ComponentError;
 use engine::net::{
     client::{ClientSettings, PooledClient},
@@ -26,6 +25,7 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header, response::Parts,
 };
 use http_body_util::{BodyExt, Full};
+use support::blocks::http_client::resolve;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 

@@ -5,15 +5,12 @@ pub mod secret;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::polled_url::polls,
-    kubernetes::{ApiServerConfig, ServerArguments, explain},
-};
 use engine::graph::{ComponentContext, ComponentError, ErrorContext};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
+use kubernetes::{ApiServerConfig, ServerArguments, explain};
 use serde::de::DeserializeOwned;
+use support::{ArgumentError, blocks::polled_url::polls};
 use syntax::OptionalSecret;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;

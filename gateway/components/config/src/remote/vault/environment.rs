@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-use common::blocks::http_client::{HttpClientArguments, TlsConfig};
+use support::blocks::http_client::{HttpClientArguments, TlsConfig};
 
 /// An environment variable with a value that cannot be used.
 #[derive(Debug, thiserror::Error)]

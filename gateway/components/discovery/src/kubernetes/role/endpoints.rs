@@ -1,8 +1,8 @@
 //! The `endpoints` role: one target per address and port, plus the other ports of the backing pods.
 
-use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
+use kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 
 use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
 

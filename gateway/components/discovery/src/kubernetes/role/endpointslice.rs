@@ -1,12 +1,12 @@
 //! The `endpointslice` role: one target per address and port, plus the other ports of the backing
 //! pods.
 
-use common::kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use engine::discovery::{Target, join_host_port, sanitize};
 use k8s_openapi::api::{
     core::v1::Service,
     discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
 };
+use kubernetes::labels::{TargetLabelBuilder, namespace, text};
 
 use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
 

@@ -1,8 +1,8 @@
 //! The `ingress` role: one target per host and path.
 
-use common::kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use engine::discovery::Target;
 use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
+use kubernetes::labels::{TargetLabelBuilder, namespace, text};
 
 use super::super::cluster_objects::ClusterObjects;
 

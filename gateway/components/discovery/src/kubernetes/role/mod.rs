@@ -8,9 +8,9 @@ mod pod;
 mod ports;
 mod service;
 
-use common::kubernetes::{labels::namespace, pod::CachedPod};
 use engine::discovery::Target;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubernetes::{labels::namespace, pod::CachedPod};
 
 use super::cluster_objects::ClusterObjects;
 pub(super) use pod::PodTargetCache;

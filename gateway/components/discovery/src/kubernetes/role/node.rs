@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::labels::{TargetLabelBuilder, name, text};
 use engine::discovery::{Target, join_host_port, sanitize};
 use k8s_openapi::api::core::v1::Node;
+use kubernetes::labels::{TargetLabelBuilder, name, text};
 
 /// Address types in order of preference.
 const BEST_FIRST: [&str; 6] = [

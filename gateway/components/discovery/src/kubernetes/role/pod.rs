@@ -2,12 +2,12 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use common::kubernetes::{
+use engine::discovery::{Target, join_host_port};
+use k8s_openapi::api::core::v1::{Namespace, Node};
+use kubernetes::{
     pod::{CachedPod, labels},
     watch::{Objects, join},
 };
-use engine::discovery::{Target, join_host_port};
-use k8s_openapi::api::core::v1::{Namespace, Node};
 
 use super::super::cluster_objects::ClusterObjects;
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::{
+use engine::discovery::{Target, join_host_port};
+use kubernetes::{
     labels::TargetLabelBuilder,
     pod::{self, CachedContainer, CachedPod, CachedPort},
     watch::join,
 };
-use engine::discovery::{Target, join_host_port};
 
 /// The pods seen so far, with the ports that endpoints cover.
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! The `service` role: one target per port, at the service's DNS name.
 
-use common::kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::Service;
+use kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 
 use super::super::cluster_objects::ClusterObjects;
 

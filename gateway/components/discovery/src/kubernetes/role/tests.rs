@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::watch::{Cacheable, Objects, keyed};
+use kubernetes::watch::{Cacheable, Objects, keyed};
 use serde_json::{Value, json};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use common::{go_json, go_text};
+use gocompat::{go_json, go_text};
 use serde_json::{Map, Value as Json};
 
 use super::{JmesPathNode, is_equal};

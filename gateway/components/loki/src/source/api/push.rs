@@ -344,7 +344,7 @@ impl<'de> Deserialize<'de> for LegacyEntry {
             line: String,
         }
         let LegacyEntryFields { ts, line } = LegacyEntryFields::deserialize(deserializer)?;
-        let timestamp_nanoseconds = common::time::parse_rfc3339(&ts).ok_or_else(|| {
+        let timestamp_nanoseconds = support::time::parse_rfc3339(&ts).ok_or_else(|| {
             D::Error::custom(format!("timestamp {ts:?} is not in RFC 3339 format"))
         })?;
         Ok(Self(LokiEntry {

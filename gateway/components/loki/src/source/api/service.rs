@@ -3,10 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    blocks::http_server::HttpRequestHandler, identity::ClientIdentifier, sharding::ShardRouter,
-    tenant_admission,
-};
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CommitEffects, CommitEffectsConsumer, Labels, LokiEntry,
@@ -32,6 +28,10 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use prometheus_client::metrics::counter::Counter;
 use protos::{Signal, prometheus::LabelSet, status::Status};
+use support::{
+    blocks::http_server::HttpRequestHandler, identity::ClientIdentifier, sharding::ShardRouter,
+    tenant_admission,
+};
 
 use super::{
     super::UniqueTimestamps,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::sharding::{ShardFormat, ShardRouter};
 use engine::{
     batch::{
         Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal, Signal,
@@ -13,6 +12,7 @@ use engine::{
     graph::ComponentError,
 };
 use prost::Message;
+use support::sharding::{ShardFormat, ShardRouter};
 
 /// Assigns each stream to one node, which then delivers all of its entries in order.
 pub(super) struct StreamShards;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use common::rate_limited_log::RateLimitedLog;
 use serde_json::value::RawValue;
+use support::rate_limited_log::RateLimitedLog;
 use tokio::time::Instant;
 
 use crate::source::kafka::records::RecordLine;

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use common::time::parse_rfc3339;
+use support::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;

@@ -1,10 +1,10 @@
 //! Converts the lines of a file to a log stream.
 
-use common::{
+use engine::batch::LokiEntry;
+use support::{
     charset::Charset,
     files::{LineForwarder, numbers},
 };
-use engine::batch::LokiEntry;
 use tail::TailedLine;
 
 use super::{

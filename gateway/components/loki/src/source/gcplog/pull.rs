@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::{
-    component_metrics::counter,
-    google::pubsub::{MESSAGES_MAX, PubsubEndpoint, SubscriptionClient, SubscriptionOptions},
+use cloud::google::pubsub::{
+    MESSAGES_MAX, PubsubEndpoint, SubscriptionClient, SubscriptionOptions,
 };
 use engine::{
     batch::LokiPayload,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
+use support::component_metrics::counter;
 use tokio_util::sync::CancellationToken;
 
 use super::{

@@ -6,10 +6,6 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::{
-    blocks::http_server::HttpRequestHandler, component_metrics::counter, json_size::parsed_size,
-    push_ingest::PushIngest, tenant::TenantBlock,
-};
 use engine::{
     batch::{Batch, BatchContext, LokiPayload, Payload, Refusal, Signal},
     graph::{ComponentContext, ComponentError},
@@ -20,6 +16,10 @@ use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
+use support::{
+    blocks::http_server::HttpRequestHandler, component_metrics::counter, json_size::parsed_size,
+    push_ingest::PushIngest, tenant::TenantBlock,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{

@@ -5,7 +5,6 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use common::kafka::record_tenant;
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload, Tenant},
     graph::{ComponentContext, ComponentError, Health},
@@ -16,6 +15,7 @@ use kafka::{
     consumer::{ConsumedRecord, FetchedRecords, RecordHandler},
 };
 use prometheus_client::metrics::counter::Counter;
+use support::kafka::record_tenant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::source::{

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use common::go_json;
+use gocompat::go_json;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::{Map, Value as Json};
 

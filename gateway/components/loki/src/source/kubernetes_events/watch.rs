@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::kubernetes::explain;
 use engine::{
     batch::{self, Labels, LokiPayload},
     cluster::LoadMeter,
@@ -14,6 +13,7 @@ use kube::{
     Api,
     api::{ListParams, WatchEvent, WatchParams},
 };
+use kubernetes::explain;
 use tokio::time::{sleep, timeout};
 
 use super::{

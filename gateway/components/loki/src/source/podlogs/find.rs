@@ -2,18 +2,16 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use common::{
-    kubernetes::{
-        labels::{TargetLabelBuilder, name, namespace},
-        pod::{self, CachedContainer as Spec, CachedPod},
-        watch::{Objects, join},
-    },
-    scrape::status::moment,
-};
 use engine::{discovery::Target, relabel::RelabelScratch};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::{Selector, SelectorExt};
+use kubernetes::{
+    labels::{TargetLabelBuilder, name, namespace},
+    pod::{self, CachedContainer as Spec, CachedPod},
+    watch::{Objects, join},
+};
 use protos::prometheus::LabelSet;
+use support::scrape::status::moment;
 use syntax::{Object, Value};
 
 use super::{
@@ -230,7 +228,7 @@ impl SelectedContainer {
 
 #[cfg(test)]
 mod tests {
-    use common::kubernetes::watch::{Cacheable, keyed};
+    use kubernetes::watch::{Cacheable, keyed};
     use serde_json::{Value as Json, json};
 
     use super::*;

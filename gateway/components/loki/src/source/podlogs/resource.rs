@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use common::kubernetes::RelabelConfig;
 use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::RelabelRules;
 use k8s_openapi::{
@@ -10,6 +9,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta},
 };
 use kube::{Resource, core::Selector};
+use kubernetes::RelabelConfig;
 use serde::Deserialize;
 
 /// A `PodLogs` resource.

@@ -1,6 +1,6 @@
 //! Splits a container log from the API server into timestamped lines.
 
-use common::time::parse_rfc3339;
+use support::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;

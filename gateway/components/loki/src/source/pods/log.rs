@@ -10,16 +10,16 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::kubernetes::{
-    explain,
-    labels::text,
-    lifecycle::{comes_back, status},
-};
 use engine::{batch::LokiEntry, cluster::LoadMeter};
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, api::LogParams};
+use kubernetes::{
+    explain,
+    labels::text,
+    lifecycle::{comes_back, status},
+};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use xxhash_rust::xxh64::xxh64;
 

@@ -11,15 +11,14 @@ use std::{
     time::SystemTime,
 };
 
-use common::{
-    clock, kubernetes::ServerArguments, scrape::status::moment, sharding::ClusteringBlock,
-};
 use engine::{
     cluster::LoadMeter,
     discovery::Target,
     graph::{ComponentContext, ComponentError},
 };
 use kube::Client;
+use kubernetes::ServerArguments;
+use support::{clock, scrape::status::moment, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 

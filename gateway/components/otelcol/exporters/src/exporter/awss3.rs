@@ -22,7 +22,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::clock;
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, MemoryBudget, MergeSettings, offload},
@@ -32,17 +31,22 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Method, Uri, header::CONTENT_ENCODING};
 use jiff::Timestamp;
 use md5::{Digest, Md5};
-use otelcol::exporter::blocks::limit;
+use otelcol_shared::{
+    blocks::limit,
+    request::http_request,
+    s3::{ArchiveArguments, S3Archive, is_bucket_name, object_id},
+};
 use protos::{LogRecord, Signal};
+use support::clock;
 use uuid::Uuid;
 
 use crate::{
-    http_client::{header_value, http_request},
+    http_client::header_value,
     item::working_memory,
     outcomes::{AttemptOutcomes, busy, is_deferred},
     partition::{by_resource, otlp_json, string_attribute},
     queued::{DeliveryBlocks, ExporterArguments},
-    s3::{ArchiveArguments, S3Archive, is_bucket_name, object_id, response::check_upload},
+    s3_response::check_upload,
     write_id::WriteIds,
 };
 

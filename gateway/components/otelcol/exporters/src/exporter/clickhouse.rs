@@ -38,7 +38,7 @@ use engine::{
     net::client::BackendResponse,
 };
 use http::StatusCode;
-use otelcol::exporter::otlphttp::HttpClientBlock;
+use otelcol_shared::request::parse_url;
 use protos::Signal;
 use syntax::Secret;
 
@@ -47,7 +47,8 @@ use self::{
     schema::{SchemaArguments, SignalTable},
 };
 use crate::{
-    http_client::{PostClient, context_keys, parse_url},
+    exporter::otlphttp::HttpClientBlock,
+    http_client::{PostClient, context_keys},
     item::{ItemContext, OtlpItem},
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},

@@ -16,7 +16,6 @@ mod normal;
 mod outputs;
 mod profiles;
 mod sampler;
-pub(crate) mod text;
 
 use std::sync::{
     Arc,
@@ -24,17 +23,17 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, Signal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health, TenantRole},
     ledger::ItemOutcome,
     telemetry::SHOWN,
 };
+use otelcol_shared::DebugMetrics;
+use support::ArgumentError;
 
 pub use self::profiles::describe_profiles;
 use self::{outputs::DebugOutputs, sampler::LogSampler};
-use super::super::DebugMetrics;
 
 /// Larger requests are only counted in live debugging, since their text would be several times this
 /// size.

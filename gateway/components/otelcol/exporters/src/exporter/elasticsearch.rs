@@ -35,7 +35,6 @@ mod fields;
 mod legacy;
 mod metric;
 
-use common::ArgumentError;
 use engine::graph::{ComponentContext, ComponentError};
 use jiff::fmt::strtime;
 use protos::{
@@ -43,6 +42,7 @@ use protos::{
     otlp::{logs::v1::LogRecord, trace::v1::Span},
 };
 use serde_json::{Value as Json, json};
+use support::ArgumentError;
 use syntax::Secret;
 
 use self::{fields::DocumentFields, metric::MetricField};

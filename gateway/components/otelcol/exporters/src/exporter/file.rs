@@ -23,14 +23,14 @@ pub(super) mod writer;
 
 use std::{io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::{Codec, MemoryBudget},
     delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::{blocks::Compression, otlphttp::CompressionParams};
+use otelcol_shared::blocks::Compression;
 use protos::Resource;
+use support::ArgumentError;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 use self::{
@@ -38,6 +38,7 @@ use self::{
     writer::{FileFraming, FileWriter},
 };
 use crate::{
+    exporter::otlphttp::CompressionParams,
     item::working_memory,
     outcomes::{AttemptOutcomes, busy, deferred},
     partition::{by_resource, otlp_json, string_attribute},

@@ -22,7 +22,6 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use data_encoding::BASE64;
 use engine::{
     batch::MergeSettings,
@@ -35,9 +34,10 @@ use engine::{
     },
 };
 use http::Uri;
-use otelcol::exporter::blocks::{ClientTlsBlock, limit, ready};
+use otelcol_shared::blocks::{ClientTlsBlock, limit, ready};
 use protos::{Signal, fluent::Scan};
 use serde_json::{Value as Json, json};
+use support::ArgumentError;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,

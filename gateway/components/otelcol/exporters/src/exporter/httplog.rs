@@ -12,16 +12,17 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::otlphttp::HttpClientBlock;
+use otelcol_shared::request::parse_url;
 use protos::Signal;
+use support::ArgumentError;
 
 use crate::{
-    http_client::{PostClient, check_status, context_keys, parse_url},
+    exporter::otlphttp::HttpClientBlock,
+    http_client::{PostClient, check_status, context_keys},
     item::{ItemContext, OtlpItem},
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},

@@ -31,18 +31,19 @@ mod schema;
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::otlphttp::HttpClientBlock;
+use otelcol_shared::request::parse_url;
 use protos::Signal;
+use support::ArgumentError;
 use syntax::Secret;
 
 use self::response::{WriteError, check_response};
 use crate::{
-    http_client::{PostClient, context_keys, parse_url},
+    exporter::otlphttp::HttpClientBlock,
+    http_client::{PostClient, context_keys},
     item::{ItemContext, OtlpItem},
     outcomes::{AttemptOutcomes, deferred},
     queued::{DeliveryBlocks, ExporterArguments},

@@ -23,13 +23,11 @@ use engine::{
     net::grpc_client::CallError,
 };
 use http::uri::PathAndQuery;
-use otelcol::exporter::{
-    blocks::limit,
-    otlp::{GrpcBackend, GrpcClientBlock},
-};
+use otelcol_shared::blocks::limit;
 use protos::Signal;
 
 use crate::{
+    exporter::otlp::{GrpcBackend, GrpcClientBlock},
     item::{ItemContext, OtlpItem},
     outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},

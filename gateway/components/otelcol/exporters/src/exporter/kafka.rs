@@ -14,7 +14,6 @@ mod messages;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use common::{ArgumentError, ArgumentWarning, kafka::check_brokers};
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{
@@ -31,17 +30,15 @@ use kafka::{
     },
 };
 use messages::{MessageEncoding, RecordEncoder, SignalRoute};
-use protos::Signal;
-use tokio_util::sync::CancellationToken;
-
-use super::{
-    super::{
-        DebugMetrics,
-        kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
-        storage::queue_import::QueueImporter,
-    },
+use otelcol_shared::{
+    DebugMetrics,
     blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue},
+    kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
+    storage::queue_import::QueueImporter,
 };
+use protos::Signal;
+use support::{ArgumentError, ArgumentWarning, kafka::check_brokers};
+use tokio_util::sync::CancellationToken;
 
 /// Arguments of `otelcol.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -414,7 +411,7 @@ impl Arguments {
                 acks: producer.acks().map_err(wrong)?,
                 compression: producer.method().map_err(wrong)?,
                 partitioner: self.record_partitioner.partitioner(),
-                timeout: super::blocks::limit(self.timeout),
+                timeout: otelcol_shared::blocks::limit(self.timeout),
                 bytes_max: usize::try_from(producer.max_message_bytes).unwrap_or(usize::MAX),
                 creates_topics: producer.allow_auto_topic_creation,
                 refresh_interval: refresh_interval.unwrap_or(Duration::from_secs(600)),
@@ -599,7 +596,7 @@ fn verdict(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdict {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

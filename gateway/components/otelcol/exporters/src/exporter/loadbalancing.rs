@@ -49,6 +49,11 @@ use engine::{
     ledger::ItemOutcome,
 };
 use futures::future::{join_all, try_join_all};
+use otelcol_shared::{
+    DebugMetrics,
+    blocks::{LinkBlock, RetryOnFailure, SendingQueue},
+    storage::queue_import::QueueImporter,
+};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -60,11 +65,7 @@ use self::{
     resolver::{ResolverBlock, endpoint},
     routing::RoutingKey,
 };
-use super::{
-    super::{DebugMetrics, storage::queue_import::QueueImporter},
-    blocks::{LinkBlock, RetryOnFailure, SendingQueue},
-    otlp,
-};
+use super::otlp;
 
 /// How often to check for queues of removed backends. A batch may have been in flight to one when
 /// it was removed.

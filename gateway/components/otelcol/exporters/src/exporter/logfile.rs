@@ -21,14 +21,14 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::MergeSettings,
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::blocks::limit;
+use otelcol_shared::blocks::limit;
 use protos::Signal;
+use support::ArgumentError;
 use tokio::{sync::Mutex, task::spawn_blocking};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -22,7 +22,6 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::{Codec, MergeSettings, offload},
     delivery::{DeliveryVerdict, RetryCause},
@@ -34,9 +33,10 @@ use engine::{
     },
 };
 use http::Uri;
-use otelcol::exporter::blocks::{ClientTlsBlock, limit, ready};
+use otelcol_shared::blocks::{ClientTlsBlock, limit, ready};
 use protos::Signal;
 use serde_json::{Value as Json, json};
+use support::ArgumentError;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,

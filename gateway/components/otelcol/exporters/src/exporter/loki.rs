@@ -22,14 +22,6 @@ mod hinted;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::{
-    component_metrics::counter,
-    go_json,
-    logfmt::pairs as logfmt_pairs,
-    rate_limited_log::RateLimitedLog,
-    receivers::loki::{LogsReceiver, fanout},
-    time::now,
-};
 use data_encoding::HEXLOWER;
 use engine::{
     batch::{
@@ -37,6 +29,13 @@ use engine::{
         StagedWrites, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Fanout},
+};
+use gocompat::{go_json, logfmt::pairs as logfmt_pairs};
+use otelcol_shared::{
+    decoded::{with_identity, with_item},
+    logfmt,
+    severity::SEVERITIES,
+    text::{json_value, plain},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::{
@@ -49,15 +48,15 @@ use protos::{
     resources,
 };
 use serde_json::Value as Json;
+use support::{
+    component_metrics::counter,
+    rate_limited_log::RateLimitedLog,
+    receivers::loki::{LogsReceiver, fanout},
+    time::now,
+};
 use tokio::time::Instant;
 
 use self::encoded::EncodedConverter;
-use super::debug::text::{json_value, plain};
-use crate::{
-    decoded::{with_identity, with_item},
-    logfmt,
-    severity::SEVERITIES,
-};
 
 /// The next component encodes or copies the entries, so they are charged twice.
 const COPIES: usize = 2;

@@ -34,16 +34,16 @@ use engine::{
     },
 };
 use http::{HeaderMap, Uri, uri::PathAndQuery};
-use syntax::{ByteSize, OptionalSecret};
-use tokio_util::sync::CancellationToken;
-
-use super::{
-    super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
+use otelcol_shared::{
+    AuthHandler, ClientAuth, DebugMetrics,
     blocks::{
         ClientTlsBlock, Compression, LinkBlock, RetryOnFailure, SendingQueue, buffer, header_map,
         limit, ready,
     },
+    storage::queue_import::QueueImporter,
 };
+use syntax::{ByteSize, OptionalSecret};
+use tokio_util::sync::CancellationToken;
 
 /// The arguments of `otelcol.exporter.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

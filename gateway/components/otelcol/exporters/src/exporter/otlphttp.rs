@@ -14,7 +14,6 @@
 
 use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
-use common::blocks::user;
 use engine::{
     batch::{Codec, Consumer, OtlpFrame, Signal, offload},
     delivery::{
@@ -35,16 +34,17 @@ use http::{
     header::{self, AUTHORIZATION},
 };
 use http_body_util::Full;
-use syntax::{ByteSize, OptionalSecret};
-use tokio_util::sync::CancellationToken;
-
-use super::{
-    super::{AuthHandler, ClientAuth, DebugMetrics, storage::queue_import::QueueImporter},
+use otelcol_shared::{
+    AuthHandler, ClientAuth, DebugMetrics,
     blocks::{
         ClientTlsBlock, Compression, LinkBlock, RetryOnFailure, SendingQueue, buffer, header_map,
         limit, ready,
     },
+    storage::queue_import::QueueImporter,
 };
+use support::blocks::user;
+use syntax::{ByteSize, OptionalSecret};
+use tokio_util::sync::CancellationToken;
 
 /// The arguments of `otelcol.exporter.otlphttp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -24,10 +24,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError, clock, component_metrics,
-    receivers::prometheus::{MetricsReceiver, fanout},
-};
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload, Refusal,
@@ -35,16 +31,20 @@ use engine::{
     },
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics};
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     BufferCharge,
     prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options},
 };
+use support::{
+    ArgumentError, clock, component_metrics,
+    receivers::prometheus::{MetricsReceiver, fanout},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::cache::{CacheTransaction, SeriesCache};
 use super::{
-    super::{ConsumerHandle, DebugMetrics},
     prometheus_pull::names::{RemoteWriteNames, TranslationStrategy},
     resource_labels::ResourceLabelsBlock,
 };

@@ -44,7 +44,6 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -52,14 +51,15 @@ use engine::{
     net::response::{HttpResponse, refuse},
 };
 use http::request::Parts;
+use otelcol_shared::{
+    ConsumerHandle,
+    read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
+};
+use support::ArgumentError;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use self::{scrape::ScrapeOptions, store::SeriesStore, translate::TranslationSettings};
-use crate::{
-    ConsumerHandle,
-    read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
-};
 
 /// How often expired series are removed between scrapes.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);

@@ -22,7 +22,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{clock, sigv4::Sigv4};
+use cloud::sigv4::Sigv4;
 use data_encoding::BASE64;
 use engine::{
     batch::{MergeSettings, offload},
@@ -32,20 +32,24 @@ use engine::{
 };
 use http::{HeaderValue, Method, StatusCode, Uri, header::RANGE};
 use md5::{Digest, Md5};
-use otelcol::exporter::blocks::limit;
+use otelcol_shared::{
+    blocks::limit,
+    request::http_request,
+    s3::{ArchiveArguments, S3Archive},
+};
 use protos::Signal;
+use support::clock;
 use syntax::Secret;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::{
-    http_client::http_request,
     item::{ItemContext, OtlpItem},
     keyed::{self, LineArguments},
     outcomes::{AttemptOutcomes, busy, is_deferred},
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
-    s3::{ArchiveArguments, S3Archive, response::check_upload},
+    s3_response::check_upload,
     write_id::WriteIds,
 };
 

@@ -41,14 +41,14 @@ use engine::{
 };
 use http::StatusCode;
 use indexmap::IndexMap;
-use otelcol::exporter::blocks::Compression;
+use otelcol_shared::{blocks::Compression, request::parse_url};
 use protos::Signal;
 use serde::Deserialize;
 
 pub(crate) use self::arguments::Arguments;
 use self::channel::{AckChannel, ChannelPool};
 use crate::{
-    http_client::{PostClient, check_request_status, context_keys, header_value, parse_url},
+    http_client::{PostClient, check_request_status, context_keys, header_value},
     item::{ItemContext, OtlpItem},
     outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},

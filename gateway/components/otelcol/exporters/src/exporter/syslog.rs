@@ -23,7 +23,6 @@ mod message;
 
 use std::{io, sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::MergeSettings,
     delivery::{DeliveryVerdict, RetryCause},
@@ -34,8 +33,9 @@ use engine::{
     },
 };
 use http::Uri;
-use otelcol::exporter::blocks::{ClientTlsBlock, limit, ready};
+use otelcol_shared::blocks::{ClientTlsBlock, limit, ready};
 use protos::Signal;
+use support::ArgumentError;
 use tokio::{
     io::AsyncWriteExt,
     net::{UdpSocket, lookup_host},

@@ -19,12 +19,13 @@ use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol::exporter::otlphttp::HttpClientBlock;
+use otelcol_shared::request::parse_url;
 use protos::Signal;
 
 use self::span::ZipkinSpan;
 use crate::{
-    http_client::{PostClient, check_status, context_keys, parse_url},
+    exporter::otlphttp::HttpClientBlock,
+    http_client::{PostClient, check_status, context_keys},
     item::{ItemContext, OtlpItem},
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},

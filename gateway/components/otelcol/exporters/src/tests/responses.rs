@@ -3,7 +3,7 @@
 use engine::net::client::BackendResponse;
 
 use super::*;
-use crate::s3::response::check_upload;
+use crate::s3_response::check_upload;
 
 fn parse_rows(table: &str) -> impl Iterator<Item = (&str, u16, &str)> {
     table.trim().lines().map(|row| {

@@ -1,7 +1,9 @@
 //! The identity of retried writes, and the writes that find rejected items.
 
+use otelcol_shared::s3::object_id;
+
 use super::*;
-use crate::{s3::object_id, write_id::WriteIds};
+use crate::write_id::WriteIds;
 
 fn start_write_ids() -> WriteIds {
     let services = Services::new(MemoryBudget::new(BUDGET_BYTES), LogHandle::start());

@@ -23,25 +23,21 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use common::ArgumentError;
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
+use otelcol_shared::{
+    DebugMetrics,
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth, UserBinding},
+};
+use support::ArgumentError;
 use syntax::Secret;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{
-        DebugMetrics,
-        handler::{
-            AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth, UserBinding,
-        },
-    },
-    users::{TenantRules, UserList, UserRegistry},
-};
+use super::users::{TenantRules, UserList, UserRegistry};
 
 /// How long the content of a credentials file is cached. It is short enough for rotation, and long
 /// enough to make the reads negligible.
@@ -492,7 +488,7 @@ mod tests {
         let path = directory.path().join("htpasswd");
         std::fs::write(&path, "old:1").unwrap();
         let text = format!("htpasswd {{\nfile = {path:?}\n}}");
-        let component = Arc::new(build(common::testing::decode(&text).unwrap()).unwrap());
+        let component = Arc::new(build(support::testing::decode(&text).unwrap()).unwrap());
         tokio::spawn(graph::Component::run(
             component.clone(),
             CancellationToken::new(),
@@ -520,7 +516,7 @@ mod tests {
             ("delegates = []\nusers_are_tenants = false", "has no effect"),
         ] {
             let text = format!("{text}\nhtpasswd {{\ninline = \"a:1\"\n}}");
-            let error = common::testing::decode::<Arguments>(&text).unwrap_err();
+            let error = support::testing::decode::<Arguments>(&text).unwrap_err();
             assert!(error.contains(message), "{error}");
         }
     }
@@ -535,7 +531,7 @@ mod tests {
             ),
             ("", "add a client_auth or htpasswd block"),
         ] {
-            let error = common::testing::decode::<Arguments>(text).unwrap_err();
+            let error = support::testing::decode::<Arguments>(text).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
         }
     }

@@ -21,12 +21,11 @@ use engine::{
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use syntax::Secret;
-
-use super::super::{
+use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, Identity, ServerAuth},
 };
+use syntax::Secret;
 
 /// The arguments of `otelcol.auth.bearer`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -18,25 +18,21 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use common::{
-    ArgumentError,
-    google::{TokenKind, TokenSource},
-};
+use cloud::google::{TokenKind, TokenSource};
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
+use otelcol_shared::{
+    DebugMetrics,
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
+};
+use support::ArgumentError;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{
-        DebugMetrics,
-        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
-    },
-    CachedToken,
-};
+use super::CachedToken;
 
 /// How often the token's expiry is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);

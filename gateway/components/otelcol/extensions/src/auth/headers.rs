@@ -18,18 +18,17 @@
 
 use std::sync::Arc;
 
-use common::ArgumentError;
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use syntax::OptionalSecret;
-
-use super::super::{
+use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, attribute_key},
 };
+use support::ArgumentError;
+use syntax::OptionalSecret;
 
 /// The arguments of `otelcol.auth.headers`. Headers are applied in order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -6,14 +6,15 @@ pub mod google;
 pub mod headers;
 mod htpasswd;
 pub mod oauth2;
+pub mod oidc;
 pub mod sigv4;
 mod users;
 
 use std::sync::{Mutex, PoisonError};
 
-use common::{handler::ClientAuthError, identity::unauthenticated};
 use engine::{batch::Refusal, graph::ComponentError};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use support::{handler::ClientAuthError, identity::unauthenticated};
 
 /// The refusal for missing or invalid credentials. It does not say which, so that it does not
 /// reveal whether a user exists.

@@ -18,27 +18,25 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig},
-};
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::HeaderMap;
+use otelcol_shared::{
+    DebugMetrics,
+    blocks::ClientTlsBlock,
+    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
+};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig},
+};
 use syntax::Secret;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{
-        DebugMetrics,
-        exporter::blocks::ClientTlsBlock,
-        handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
-    },
-    CachedToken,
-};
+use super::CachedToken;
 
 /// How often the token's expiry is checked. The HTTP client renews it 10 s before it expires.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
@@ -286,8 +284,8 @@ impl ClientAuth for TokenCache {
 #[cfg(test)]
 mod tests {
     use axum::{Router, routing::post};
-    use common::testing::decode;
     use http::header;
+    use support::testing::decode;
 
     use super::*;
 

@@ -14,12 +14,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, url},
-    handler::{AuthHandler, HandlerExports, Identity, ServerAuth, attribute_key},
-    identity::unauthenticated,
-};
+use config::tenancy::{jwks::KeyCache, jwt::ClaimRules};
 use engine::{
     batch::Refusal,
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
@@ -28,9 +23,13 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName};
 use jsonwebtoken::dangerous::insecure_decode;
 use serde_json::Value;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, url},
+    handler::{AuthHandler, HandlerExports, Identity, ServerAuth, attribute_key},
+    identity::unauthenticated,
+};
 use tokio_util::sync::CancellationToken;
-
-use crate::tenancy::{jwks::KeyCache, jwt::ClaimRules};
 
 const KEY_AGE_MAX: Duration = Duration::from_secs(300);
 

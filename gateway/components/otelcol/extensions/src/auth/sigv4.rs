@@ -16,15 +16,14 @@
 
 use std::{sync::Arc, time::SystemTime};
 
-use common::sigv4::{CredentialScope, Sigv4, Sigv4Error, Sigv4Signer};
+use cloud::sigv4::{CredentialScope, Sigv4, Sigv4Error, Sigv4Signer};
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
-
-use super::super::{
+use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, RequestSigner},
 };
@@ -198,15 +197,15 @@ impl RequestSigner for Sigv4RequestSigner {
             self.signer
                 .sign_for(&scope, url, headers, body, SystemTime::now())
                 .await
-                .map_err(ClientAuthError::Signature)
+                .map_err(|error| ClientAuthError::Signature(error.into()))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use http::header::AUTHORIZATION;
+    use support::testing::decode;
 
     use super::*;
 

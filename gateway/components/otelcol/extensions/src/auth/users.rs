@@ -16,11 +16,9 @@ use engine::{
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, header::AUTHORIZATION};
+use otelcol_shared::handler::{Identity, ServerAuth, UserBinding, attribute_key};
 
-use super::{
-    super::handler::{Identity, ServerAuth, UserBinding, attribute_key},
-    htpasswd::{StoredPassword, is_unsupported},
-};
+use super::htpasswd::{StoredPassword, is_unsupported};
 
 /// Users and their passwords. Later entries take precedence.
 #[derive(Default)]

@@ -17,17 +17,16 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, clock};
 use engine::{
     graph::{self, ComponentContext, ComponentError},
     net::response::{HttpResponse, plain},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
 use jiff::Timestamp;
+use otelcol_shared::read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found};
 use serde_json::json;
+use support::{ArgumentError, clock};
 use tokio_util::sync::CancellationToken;
-
-use crate::read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found};
 
 /// A reload delays the readiness check. After this time the previous result is served, which is
 /// within the default timeout of a Kubernetes probe.

@@ -36,7 +36,6 @@ mod samples;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, BatchContext, Payload, Signal},
     delivery::{Intake, classify::rejections::DEDUPLICATED},
@@ -46,14 +45,15 @@ use engine::{
     telemetry::{CLASSIC, classic},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
-use protos::prometheus::MetricKind;
-use tokio_util::sync::CancellationToken;
-
-use self::samples::{InternalSample, to_exposition, to_otlp};
-use crate::{
+use otelcol_shared::{
     OutputBlock,
     read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
 };
+use protos::prometheus::MetricKind;
+use support::{ArgumentError, clock};
+use tokio_util::sync::CancellationToken;
+
+use self::samples::{InternalSample, to_exposition, to_otlp};
 
 /// Arguments of `otelcol.extension.internal_metrics`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -23,7 +23,6 @@ mod tests;
 use std::{convert::Infallible, sync::Arc};
 
 use arc_swap::ArcSwap;
-use common::ArgumentError;
 use engine::{
     batch::{MemoryBudget, Refusal},
     graph::{self, ComponentContext, ComponentError, ErrorContext},
@@ -43,16 +42,16 @@ use http::{
     request::Parts,
 };
 use hyper::body::Incoming;
+use otelcol_shared::{
+    DebugMetrics,
+    server_settings::{GrpcSettings, HttpSettings},
+};
 use source::{RemoteStrategyClient, StrategyRequest, StrategySource};
 use strategy::{SamplingStrategy, StrategyDocument};
+use support::{ArgumentError, identity::ClientIdentifier};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic_prost::ProstCodec;
-
-use super::super::{
-    DebugMetrics,
-    receiver::{ClientIdentifier, GrpcSettings, HttpSettings},
-};
 
 /// Arguments of `otelcol.extension.jaeger_remote_sampling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

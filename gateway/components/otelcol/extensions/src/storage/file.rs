@@ -20,13 +20,12 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use common::ArgumentError;
 use engine::graph::{self, ComponentContext, ComponentError};
-
-use super::super::{
+use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, HandlerExports},
 };
+use support::ArgumentError;
 
 /// Arguments of `otelcol.storage.file`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -154,7 +153,7 @@ impl graph::Component for Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

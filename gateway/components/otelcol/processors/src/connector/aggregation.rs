@@ -21,13 +21,13 @@ use std::{
 
 use connectors::SpanAggregator;
 use protos::{Signal, split_bytes};
+use support::{clock, uuid::uuid};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
 
 use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
-use common::{clock, uuid::uuid};
 use engine::{
     batch::{
         Batch, BatchContext, BatchRouting, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation,

@@ -16,21 +16,19 @@
 //! }
 //! ```
 
-use common::ArgumentError;
 use connectors::measured::{AttributeSelector, MeasureSettings, MetricDefinition, MetricKind};
+use otelcol_shared::{
+    DebugMetrics, OutputBlock,
+    statements::{explain, pattern},
+};
 use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
+use support::ArgumentError;
 use syntax::{Value, decode::Invalid};
 
-use super::{
-    super::{
-        DebugMetrics, OutputBlock,
-        statements::{explain, pattern},
-    },
-    measured::{
-        self, DATA_POINTS, InstanceId, LOGS, METRICS, MeasuredArguments, SPAN_EVENTS, SPANS,
-        default_of, signal_with,
-    },
+use super::measured::{
+    self, DATA_POINTS, InstanceId, LOGS, METRICS, MeasuredArguments, SPAN_EVENTS, SPANS,
+    default_of, signal_with,
 };
 
 /// Arguments of `otelcol.connector.count`. Each item type without a block gets a default metric
@@ -213,7 +211,7 @@ impl MeasuredArguments for Arguments {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -38,7 +38,6 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, component_metrics};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, StagedWrites},
     delivery::{
@@ -47,8 +46,9 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext, Health},
 };
 use futures::{StreamExt, future::join, stream};
-use otelcol::{OutputBlock, output::SignalRouter};
+use otelcol_shared::{OutputBlock, output::SignalRouter};
 use protos::Signal;
+use support::{ArgumentError, component_metrics};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -56,7 +56,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::progress::QueueProgress;
-use crate::queued::Exports;
 
 /// Queues are checked four times per `failure_timeout`, and at least this often.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -189,6 +188,14 @@ impl Drop for PendingRequest<'_> {
             tracing::warn!(%component, level, signal = %key.signal, "failing over: clients time out before the backend responds");
         }
     }
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub(crate) struct Exports {
+    /// Accepts OTLP data.
+    #[attr]
+    input: ConsumerHandle,
 }
 
 /// The `otelcol.connector.failover` component.

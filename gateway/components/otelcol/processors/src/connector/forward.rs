@@ -16,8 +16,7 @@ use engine::{
     batch::Consumer,
     graph::{self, ComponentContext, ComponentError},
 };
-
-use crate::{ConsumerHandle, ProfilesOutputBlock, output::SignalRouter};
+use otelcol_shared::{ConsumerHandle, ProfilesOutputBlock, output::SignalRouter};
 
 /// Arguments of `otelcol.connector.forward`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -27,7 +26,7 @@ pub struct Arguments {
     output: ProfilesOutputBlock,
     /// Configures the component's own metrics.
     #[block]
-    debug_metrics: Option<crate::DebugMetrics>,
+    debug_metrics: Option<otelcol_shared::DebugMetrics>,
 }
 
 /// Exported fields.

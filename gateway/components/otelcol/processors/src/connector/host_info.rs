@@ -20,14 +20,12 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use connectors::host_info::{HostInfo, HostInfoSettings};
 use engine::graph::ComponentContext;
+use otelcol_shared::{DebugMetrics, OutputBlock};
+use support::ArgumentError;
 
-use super::{
-    super::{DebugMetrics, OutputBlock},
-    aggregation::{self, AggregationArguments},
-};
+use super::aggregation::{self, AggregationArguments};
 
 /// Arguments of `otelcol.connector.host_info`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

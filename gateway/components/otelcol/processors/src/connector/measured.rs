@@ -2,25 +2,22 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
-use common::{ArgumentError, clock, uuid::uuid};
 use connectors::measured::{self, MeasureSettings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError},
     tenancy::TenantGuard,
 };
+use otelcol_shared::{
+    ConsumerHandle, OutputBlock,
+    statements::{client, report_failures, sentence},
+};
 use ottl::{ContextLevel, StatementError};
 use protos::Signal;
+use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, uuid::uuid};
 use syntax::{Value, value::Number};
 
-use super::{
-    super::{
-        ConsumerHandle, OutputBlock,
-        rate_limited_log::RateLimitedLog,
-        statements::{client, report_failures, sentence},
-    },
-    derived::forward,
-};
+use super::derived::forward;
 
 /// OTTL contexts as const parameters, so that a block can validate its own expressions.
 pub(super) const SPANS: usize = ContextLevel::Span as usize;
@@ -98,7 +95,7 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
         let output = arguments.output().outputs(&ctx).of(Signal::Metrics).clone();
         Ok(Self {
             settings: settings.map_err(|wrong| sentence(&wrong))?,
-            output: common::tenant_admission::guard(&ctx, output).generated(),
+            output: support::tenant_admission::guard(&ctx, output).generated(),
             failures: Arc::default(),
             ctx,
             arguments: PhantomData,

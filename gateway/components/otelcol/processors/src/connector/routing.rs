@@ -35,16 +35,16 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError},
 };
-use ottl::EvalError;
-use protos::count_items;
-
-use self::route::{CompiledRoute, RouteAction, RouteBlock, RouteCondition};
-use crate::{
+use otelcol_shared::{
     ConsumerHandle, ProfilesOutputBlock,
     output::SignalRouter,
-    rate_limited_log::RateLimitedLog,
     statements::{ErrorMode, client, report_failures},
 };
+use ottl::EvalError;
+use protos::count_items;
+use support::rate_limited_log::RateLimitedLog;
+
+use self::route::{CompiledRoute, RouteAction, RouteBlock, RouteCondition};
 
 /// Arguments of `otelcol.connector.routing`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

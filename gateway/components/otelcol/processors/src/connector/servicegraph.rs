@@ -23,17 +23,15 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use connectors::{
     BucketLayout,
     servicegraph::{ServiceGraph, ServiceGraphSettings},
 };
 use engine::graph::ComponentContext;
+use otelcol_shared::{DebugMetrics, OutputBlock};
+use support::ArgumentError;
 
-use super::{
-    super::{DebugMetrics, OutputBlock},
-    aggregation::{self, AggregationArguments},
-};
+use super::aggregation::{self, AggregationArguments};
 
 /// Arguments of `otelcol.connector.servicegraph`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -178,7 +176,7 @@ pub type Component = aggregation::Component<Arguments>;
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -24,23 +24,21 @@
 //! }
 //! ```
 
-use common::ArgumentError;
 use connectors::{
     BucketLayout,
     measured::{AttributeSelector, MeasureSettings, MetricDefinition, MetricKind},
 };
+use otelcol_shared::{
+    DebugMetrics, OutputBlock,
+    statements::{ErrorMode, explain, pattern},
+};
 use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
+use support::ArgumentError;
 use syntax::{Value, decode::Invalid};
 
-use super::{
-    super::{
-        DebugMetrics, OutputBlock,
-        statements::{ErrorMode, explain, pattern},
-    },
-    measured::{
-        self, DATA_POINTS, InstanceId, LOGS, MeasuredArguments, SPANS, default_of, signal_with,
-    },
+use super::measured::{
+    self, DATA_POINTS, InstanceId, LOGS, MeasuredArguments, SPANS, default_of, signal_with,
 };
 
 /// Arguments of `otelcol.connector.signaltometrics`. At least one metric is required.
@@ -344,7 +342,7 @@ impl MeasuredArguments for Arguments {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -22,11 +22,16 @@
 
 use std::sync::Arc;
 
-use common::clock;
 use data_encoding::HEXLOWER;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, WorkingMemory},
     graph::{self, ComponentContext, ComponentError, Fanout},
+};
+use otelcol_shared::{
+    ConsumerHandle, OutputBlock,
+    decoded::{with_identity, with_item},
+    logfmt,
+    text::plain,
 };
 use protos::{
     RequestPart, Scope, Signal,
@@ -39,16 +44,9 @@ use protos::{
     },
     resources, write,
 };
+use support::clock;
 
-use super::{
-    super::{
-        ConsumerHandle, OutputBlock,
-        decoded::{with_identity, with_item},
-        exporter::debug::text::plain,
-        logfmt,
-    },
-    derived::forward,
-};
+use super::derived::forward;
 
 const SERVICE_NAME: &str = "service.name";
 
@@ -396,12 +394,12 @@ impl SpanLogger {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use engine::batch::{BatchContext, MemoryBudget};
     use protos::otlp::{
         ExportLogsServiceRequest, ExportTraceServiceRequest,
         trace::v1::{ResourceSpans, ScopeSpans, Status, span::Event},
     };
+    use support::testing::decode;
 
     use super::*;
 

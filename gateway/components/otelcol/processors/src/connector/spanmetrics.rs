@@ -29,18 +29,16 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use common::ArgumentError;
 use connectors::{
     BucketLayout,
     spanmetrics::{DEFAULT_DIMENSIONS, SpanMetrics, SpanMetricsSettings, TimeUnit},
 };
 use engine::graph::ComponentContext;
+use otelcol_shared::{DebugMetrics, OutputBlock};
 use protos::otlp::metrics::v1::AggregationTemporality;
+use support::ArgumentError;
 
-use super::{
-    super::{DebugMetrics, OutputBlock},
-    aggregation::{self, AggregationArguments},
-};
+use super::aggregation::{self, AggregationArguments};
 
 /// Arguments of `otelcol.connector.spanmetrics`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -393,7 +391,7 @@ pub type Component = aggregation::Component<Arguments>;
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

@@ -34,19 +34,19 @@ pub(super) mod action;
 
 use std::sync::Arc;
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, BatchContext, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::{
     MemoryMeter, Resource, Scope, Signal,
     edit::{Message, edit_metered},
 };
+use support::ArgumentError;
 
 use self::action::{ActionBlock, AttributeAction, BoundAction};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
     edited::{EditedRequest, rewrite},
     matching::{ItemSelection, MatchBlock},
 };

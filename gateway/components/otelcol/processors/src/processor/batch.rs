@@ -29,7 +29,6 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MergeSettings, Refusal, RefusalKind,
@@ -37,8 +36,8 @@ use engine::{
     },
     graph::{self, ComponentContext, ComponentError},
 };
-
-use super::super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
+use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
+use support::ArgumentError;
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;

@@ -29,22 +29,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, Tenant},
     cluster::{KeyedState, StateChunk, StateExport, StateTransfer},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::{BoxFuture, join};
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{
     DeltaState, ExpiringState, FirstPointPolicy, Metric, MetricKind, MovableState, totals,
 };
+use support::{ArgumentError, clock};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::journal::TenantJournals;
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
     matching::{MatchType, StringMatcher},
     series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, lock, transfer},
 };

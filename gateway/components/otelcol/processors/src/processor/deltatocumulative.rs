@@ -21,20 +21,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     cluster::{KeyedState, StateChunk, StateExport, StateTransfer},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{MovableState, RunningTotals};
+use support::{ArgumentError, clock};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock, transfer},
-};
+use super::series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock, transfer};
 
 /// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

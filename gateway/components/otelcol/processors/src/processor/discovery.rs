@@ -23,15 +23,13 @@ use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, OutputBlock};
 use protos::{
     AttributeValue, MemoryMeter, Signal, count_items,
     edit::{AttributeList, edit_metered},
 };
 
-use super::{
-    super::{ConsumerHandle, OutputBlock},
-    edited::{EditedRequest, rewrite},
-};
+use super::edited::{EditedRequest, rewrite};
 
 /// Arguments of `otelcol.processor.discovery`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -234,13 +232,13 @@ fn canonical(host: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use protos::otlp::{
         ExportTraceServiceRequest, Message as _,
         common::v1::{AnyValue, KeyValue, any_value::Value},
         resource::v1::Resource,
         trace::v1::ResourceSpans,
     };
+    use support::testing::decode;
 
     use super::*;
 

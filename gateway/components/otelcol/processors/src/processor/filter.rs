@@ -28,29 +28,26 @@
 
 use std::sync::Arc;
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+};
+use otelcol_shared::{
+    ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
+    statements::{
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
+        report_failures, sentence,
+    },
 };
 use ottl::{
     ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, EvalError, StatementError,
 };
 use protos::{Signal, count_items};
+use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 use syntax::decode::Invalid;
 use tokio::time::Instant;
 
-use super::{
-    super::{
-        ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
-        rate_limited_log::RateLimitedLog,
-        statements::{
-            ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
-            report_failures, sentence,
-        },
-    },
-    edited::{EditedRequest, replace, request},
-};
+use super::edited::{EditedRequest, replace, request};
 
 /// Arguments of `otelcol.processor.filter`. An item is dropped if it meets any condition.
 /// Containers that become empty, such as a metric without data points, are dropped too, but a span

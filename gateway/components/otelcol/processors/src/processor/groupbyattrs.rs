@@ -26,13 +26,11 @@ use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::count_items;
 
 use self::groups::regroup;
-use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
-    edited::{EditedRequest, rewrite},
-};
+use super::edited::{EditedRequest, rewrite};
 
 /// Arguments of `otelcol.processor.groupbyattrs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -26,7 +26,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use common::ArgumentError;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
@@ -35,16 +34,15 @@ use engine::{
     delivery::{InputBacklog, Intake, body_of},
     graph::{self, ComponentContext, ComponentError},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{
     LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit, split_bytes,
 };
+use support::ArgumentError;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    edited::request,
-};
+use super::edited::request;
 
 /// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;

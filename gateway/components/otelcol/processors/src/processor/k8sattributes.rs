@@ -45,14 +45,15 @@ use std::{
     time::Duration,
 };
 
-use common::component_metrics;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{
         ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
     },
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock};
 use prometheus_client::metrics::gauge::Gauge;
+use support::component_metrics;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -62,10 +63,7 @@ use self::{
     enricher::PodEnricher,
     view::SyncStatus,
 };
-use super::{
-    super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock},
-    edited::{EditedRequest, replace, request},
-};
+use super::edited::{EditedRequest, replace, request};
 
 /// How often to evict deleted pods when there are no other events.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);

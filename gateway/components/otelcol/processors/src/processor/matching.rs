@@ -1,14 +1,13 @@
 //! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
-use common::ArgumentError;
 use engine::relabel::{PatternError, search};
+use otelcol_shared::severity::Severity;
 use protos::{
     AttributeValue, Attributes, LogRecord, Metric, Resource, Scope, Signal, Span, edit::Encoded,
 };
 use regex::Regex;
+use support::ArgumentError;
 use syntax::{Value, ValueError};
-
-use crate::severity::Severity;
 
 /// Properties that an item must have. All configured properties must match. A list matches if any
 /// entry does; repeated blocks must all match.

@@ -24,16 +24,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
     graph::{self, ComponentContext, ComponentError},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use protos::Signal;
+use support::ArgumentError;
 use syntax::ByteSize;
-
-use super::super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 
 /// The Collector rounds memory limits down to this unit.
 const MEBIBYTE: u64 = 1 << 20;

@@ -23,20 +23,18 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{Metric, Resource, Scope, StartTimePolicy, StartTimes, resources};
 use regex::Regex;
+use support::{ArgumentError, clock};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter},
-    series::{SeriesLimit, TenantStates, convert, forward, lock},
-};
+use super::series::{SeriesLimit, TenantStates, convert, forward, lock};
 
 /// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time
 /// and delta metrics are left unchanged. `subtract_initial_point` also skips non-monotonic sums.

@@ -37,6 +37,7 @@ use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, OutputBlock};
 use protos::{
     Budget, MemoryMeter, Signal, count_items,
     otlp::{
@@ -44,6 +45,7 @@ use protos::{
         metrics::v1::{Metric, ResourceMetrics, ScopeMetrics},
     },
 };
+use support::rate_limited_log::RateLimitedLog;
 use tokio::time::Instant;
 
 use self::{
@@ -51,7 +53,6 @@ use self::{
     rule::{TransformAction, TransformBlock, TransformRule},
 };
 use super::edited::{EditedRequest, rewrite};
-use crate::{ConsumerHandle, OutputBlock, rate_limited_log::RateLimitedLog};
 
 /// Arguments of `otelcol.processor.metricstransform`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

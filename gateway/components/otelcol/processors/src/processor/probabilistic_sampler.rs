@@ -23,19 +23,19 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::{
     AttributeValue, LogRecord, MemoryMeter, Signal, Span,
     edit::{Encoded, Message, edit_metered},
     prometheus::parse_float,
 };
+use support::ArgumentError;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
     edited::{EditedRequest, rewrite},
     threshold::{DIGITS, PROBABILITY_MIN, Randomness, RejectionThreshold},
     tracestate::{TRACE_STATE, TraceState},

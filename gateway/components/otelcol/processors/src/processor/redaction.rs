@@ -43,11 +43,12 @@ mod summary;
 
 use std::sync::Arc;
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
+use support::ArgumentError;
 use syntax::Secret;
 
 use self::{
@@ -55,10 +56,7 @@ use self::{
     sanitizers::{DbSanitizer, UrlSanitizer},
     summary::SummaryLevel,
 };
-use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
-    edited::{EditedRequest, replace, request},
-};
+use super::edited::{EditedRequest, replace, request};
 
 /// Arguments of `otelcol.processor.redaction`. They apply to the attributes of resources, scopes,
 /// log records, spans, span events, span links and data points.

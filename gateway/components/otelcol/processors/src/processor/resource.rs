@@ -27,13 +27,13 @@ use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{ConsumerHandle, ProfilesOutputBlock};
 use protos::edit::edit_metered;
 
 use super::{
     attributes::action::{ActionBlock, AttributeAction},
     edited::{EditedRequest, rewrite},
 };
-use crate::{ConsumerHandle, ProfilesOutputBlock};
 
 /// Arguments of `otelcol.processor.resource`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

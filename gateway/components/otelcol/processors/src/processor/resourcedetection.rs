@@ -28,7 +28,6 @@ mod clouds;
 mod detect;
 mod detected;
 mod gcp;
-pub(crate) mod host_env;
 mod kubernetes;
 mod local;
 pub(crate) mod system;
@@ -36,22 +35,22 @@ mod toggles;
 
 use std::{sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{
         ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
     },
 };
+use otelcol_shared::{
+    ConsumerHandle, DebugMetrics, ProfilesOutputBlock, host_env::HostEnvironment,
+};
 use protos::{MemoryMeter, Resource, Signal, edit::edit_metered};
+use support::ArgumentError;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use self::{blocks::DetectorBlocks, detected::DetectedAttributes, host_env::HostEnvironment};
-use super::{
-    super::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock},
-    edited::{EditedRequest, rewrite},
-};
+use self::{blocks::DetectorBlocks, detected::DetectedAttributes};
+use super::edited::{EditedRequest, rewrite};
 
 /// The schema URL of the semantic conventions in use.
 const SCHEMA: &str = "https://opentelemetry.io/schemas/1.40.0";

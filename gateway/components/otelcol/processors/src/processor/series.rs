@@ -13,7 +13,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::clock;
 use engine::{
     batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
@@ -21,6 +20,7 @@ use engine::{
 use protos::{
     Converted, ExpiringState, MovableState, Signal, StateCharge, UndoableState, count_items,
 };
+use support::clock;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -21,21 +21,21 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::search,
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::{
     AttributeValue, Fields, MemoryMeter, Resource, Scope, Signal, Span,
     edit::{Encoded, Message, edit_metered},
     write,
 };
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
     edited::{EditedRequest, rewrite},
     matching::{ItemSelection, MatchBlock},
 };
@@ -361,9 +361,9 @@ fn extract<'p>(
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use protos::{Budget, json};
     use serde_json::{Value, json};
+    use support::testing::decode;
 
     use super::*;
 

@@ -52,13 +52,17 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError},
 };
+use otelcol_shared::{
+    ConsumerHandle, DebugMetrics, OutputBlock,
+    sharding::{ShardingKeys, Sharing},
+};
 use protos::Signal;
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -68,12 +72,7 @@ use self::{
     traces::DecisionSettings,
     worker::{SamplingWorker, SharedState, TenantBudgets},
 };
-use super::super::{
-    ConsumerHandle, DebugMetrics, OutputBlock,
-    sharding::{ShardingKeys, Sharing},
-    span_backlog::SpanBacklog,
-    span_transfer::SpanTransfer,
-};
+use super::super::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 
 /// Arguments of `otelcol.processor.tail_sampling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

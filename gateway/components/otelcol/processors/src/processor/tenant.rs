@@ -17,13 +17,12 @@
 
 use std::sync::Arc;
 
-use common::tenant_splitter::{SplitterArguments, TenantSplitter};
 use engine::{
     batch::Consumer,
     graph::{ComponentContext, ComponentPort},
 };
-
-use crate::{ConsumerHandle, ProfilesOutputBlock};
+use otelcol_shared::{ConsumerHandle, ProfilesOutputBlock};
+use support::tenant_splitter::{SplitterArguments, TenantSplitter};
 
 /// The arguments of `otelcol.processor.tenant`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

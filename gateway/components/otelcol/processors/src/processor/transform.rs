@@ -33,21 +33,19 @@ use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, copy_cost, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
+use otelcol_shared::{
+    ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
+    statements::{
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
+        report_failures, sentence,
+    },
+};
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
 use protos::{MemoryMeter, Signal, count_items, resources};
+use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 
-use super::{
-    super::{
-        ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
-        rate_limited_log::RateLimitedLog,
-        statements::{
-            ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
-            report_failures, sentence,
-        },
-    },
-    edited::{EditedRequest, replace, request},
-};
+use super::edited::{EditedRequest, replace, request};
 
 /// Arguments of `otelcol.processor.transform`. Blocks run in order, with the `statements` block
 /// last. Each statement sees the changes of the earlier ones.
@@ -238,7 +236,7 @@ impl Processor for TransformProcessor {
         memory.check()?;
         if let records @ 1.. = self.program.unparsed.swap(0, Ordering::Relaxed) {
             let help = "Records that failed to parse and were forwarded anyway";
-            common::component_metrics::counter(ctx, "corten_unparsed_records", help)
+            support::component_metrics::counter(ctx, "corten_unparsed_records", help)
                 .inc_by(records);
         }
 

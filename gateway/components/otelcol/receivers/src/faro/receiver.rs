@@ -38,16 +38,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_server::{HttpRequestHandler, HttpServer},
-    bucket::TokenBucket,
-    component_metrics::counter,
-    json_size::parsed_size,
-    push_ingest::PushIngest,
-    receivers::loki::{self, LogsReceiver},
-    time::now,
-};
 use engine::{
     batch::{
         self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
@@ -64,11 +54,21 @@ use engine::{
 use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use otelcol::{ConsumerHandle, logfmt, receiver::otlp};
+use otelcol_shared::{ConsumerHandle, logfmt};
 use prometheus_client::metrics::counter::Counter;
 use protos::Budget;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use support::{
+    ArgumentError,
+    blocks::http_server::{HttpRequestHandler, HttpServer},
+    bucket::TokenBucket,
+    component_metrics::counter,
+    json_size::parsed_size,
+    push_ingest::PushIngest,
+    receivers::loki::{self, LogsReceiver},
+    time::now,
+};
 use syntax::{ByteSize, Secret};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -77,6 +77,7 @@ use self::{
     payload::{FaroEvent, FaroException, FaroLog, FaroMeasurement, FaroPayload, OrderedPairs},
     source_maps::{SourceMapStore, SourceMaps, is_missing},
 };
+use crate::receiver::otlp;
 
 /// Request headers allowed by CORS.
 const HEADERS: [&str; 8] = [

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use engine::graph::{ComponentError, ErrorContext};
 use http::{HeaderMap, StatusCode, Uri};
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 /// Maximum size of a response. The pod list of a full node takes a few MiB.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::scrape::PointValue;
+use crate::polling::scrape::PointValue;
 
 pub(crate) trait JsonFields {
     /// A missing string is empty.

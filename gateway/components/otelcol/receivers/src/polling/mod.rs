@@ -1,14 +1,12 @@
-//! The `otelcol.receiver.*` components that poll another system, and their shared scrape loop.
+//! The scrape loop and helpers of the receivers that poll another system.
 
-mod catalog;
-mod endpoint;
-mod json;
-mod kubernetes;
-mod otlp;
-mod ownership;
-mod receiver;
-mod scrape;
-mod scraper;
-pub mod table;
+pub(crate) mod catalog;
+pub(crate) mod endpoint;
+pub(crate) mod json;
+pub(crate) mod kubernetes;
+pub(crate) mod otlp;
+pub(crate) mod ownership;
+pub(crate) mod scrape;
+pub(crate) mod scraper;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;

@@ -1,14 +1,12 @@
 //! Decides which replica runs a receiver, so that a shared system is read only once.
 
-use common::{
-    kubernetes::ServerArguments,
-    sharding::{ClusteringBlock, LocalShard},
-};
 use engine::graph::{ComponentContext, ComponentError, Health};
 use futures::future::BoxFuture;
+use kubernetes::ServerArguments;
+use support::sharding::{ClusteringBlock, LocalShard};
 use tokio_util::sync::CancellationToken;
 
-use crate::kubernetes::lease::{LeaderElectionBlock, LeaderElector};
+use crate::polling::kubernetes::lease::{LeaderElectionBlock, LeaderElector};
 
 pub(crate) enum Ownership {
     EveryNode,
@@ -55,8 +53,10 @@ async fn run_as_leader(
     work: impl Fn() -> BoxFuture<'static, Result<(), ComponentError>> + Send + Sync,
 ) -> Result<(), ComponentError> {
     ctx.report(Health::healthy("waiting for the lease"));
-    let mut elector =
-        LeaderElector::new(crate::kubernetes::connect(server).await?, election.clone());
+    let mut elector = LeaderElector::new(
+        crate::polling::kubernetes::connect(server).await?,
+        election.clone(),
+    );
     loop {
         let acquired = elector.acquire(ctx).await;
         tokio::select! {

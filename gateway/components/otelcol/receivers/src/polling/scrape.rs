@@ -12,7 +12,7 @@ use protos::otlp::{
     resource::v1::Resource,
 };
 
-use crate::{
+use crate::polling::{
     catalog::{MetricCatalog, MetricDefinition, MetricKind},
     otlp::{self, string_attribute},
 };

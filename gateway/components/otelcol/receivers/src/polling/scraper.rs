@@ -2,22 +2,22 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{ArgumentError, clock, rate_limited_log::RateLimitedLog};
 use engine::{
     batch::{Batch, BatchContext, OtlpPayload, Payload, Refusal},
     delivery::Intake,
     graph::{self, ComponentContext, ComponentError, Fanout, Health},
 };
 use futures::FutureExt;
-use otelcol::OutputBlock;
+use otelcol_shared::OutputBlock;
 use protos::{
     Signal,
     otlp::{ExportMetricsServiceRequest, Message},
 };
+use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
+use crate::polling::{
     catalog::{CatalogError, MetricCatalog, MetricDefinition},
     ownership::Ownership,
     scrape::{Scrape, ScrapedResource},

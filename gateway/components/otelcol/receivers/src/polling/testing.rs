@@ -7,11 +7,11 @@ use protos::otlp::{
     metrics::v1::{metric::Data, number_data_point::Value},
 };
 
-use crate::{scrape::Scrape, scraper::MetricsScraper};
+use crate::polling::{scrape::Scrape, scraper::MetricsScraper};
 
 /// Builds a scraper and an empty scrape from the body of its block.
 pub(crate) fn build<S: MetricsScraper>(body: &str) -> Result<(S, Scrape), String> {
-    let all: S::Arguments = common::testing::decode(&format!("{body}\noutput {{ }}"))?;
+    let all: S::Arguments = support::testing::decode(&format!("{body}\noutput {{ }}"))?;
     let arguments = S::scrape_arguments(&all).clone();
     let scraper = S::new(all).map_err(|error| error.to_string())?;
     let catalog = arguments

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::tenant_admission;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
@@ -16,10 +15,9 @@ use engine::{
     tenancy::TenantGuard,
 };
 use futures::future::Either;
+use otelcol_shared::{OutputBlock, output::SignalRouter, sharding::Sharing};
 use protos::{Budget, Counts, FormatError, Translated, json, profiles};
-
-use super::identity::ClientIdentity;
-use crate::{OutputBlock, output::SignalRouter, sharding::Sharing};
+use support::{identity::ClientIdentity, tenant_admission};
 
 /// The ledger reason for items that no backend would accept.
 pub(super) const INVALID: &str = "invalid";

@@ -44,18 +44,18 @@ mod records;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use common::{
-    clock,
-    positions::PositionStore,
-    response_memory,
-    source_output::{AttachedState, SourceOutput},
-};
 use engine::{
     batch::{BatchContext, WorkingMemory},
     graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
 use futures::{FutureExt, StreamExt, stream};
 use protos::Signal;
+use support::{
+    clock,
+    positions::PositionStore,
+    response_memory,
+    source_output::{AttachedState, SourceOutput},
+};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 

@@ -21,13 +21,13 @@ mod usage;
 
 use std::time::Duration;
 
-use common::blocks::http_client::HttpClientArguments;
 use engine::graph::{ComponentError, ErrorContext};
-use otelcol::DebugMetrics;
+use otelcol_shared::DebugMetrics;
 use serde_json::Value;
+use support::blocks::http_client::HttpClientArguments;
 
 use self::usage::ResourceUsage;
-use crate::{
+use crate::polling::{
     endpoint::{HttpEndpoint, parse_json},
     json::JsonFields,
     scrape::Scrape,
@@ -131,11 +131,11 @@ fn record(scrape: &mut Scrape, task: &Value, all_stats: &Value) {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::mock_server;
     use serde_json::json;
+    use support::testing::mock_server;
 
     use super::*;
-    use crate::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build, print};
 
     async fn scrape_url(url: &str) -> Result<String, ComponentError> {
         let (_, mut scrape) = build::<EcsTaskScraper>("")?;

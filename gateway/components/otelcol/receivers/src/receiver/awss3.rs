@@ -35,21 +35,24 @@ mod download;
 
 use std::{collections::HashSet, ops::Range, sync::Arc, time::Duration};
 
-use common::{
+use engine::graph::{self, ComponentContext, ComponentError, Health, TenantRole};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use otelcol_shared::{
+    OutputBlock,
+    output::SignalRouter,
+    s3::{ArchiveArguments, S3Archive},
+};
+use protos::Signal;
+use support::{
     ArgumentError,
     positions::{PositionStore, TargetPosition},
     source_output::{AttachedState, SourceOutput},
 };
-use engine::graph::{self, ComponentContext, ComponentError, Health, TenantRole};
-use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
-use otelcol::{OutputBlock, output::SignalRouter};
-use protos::Signal;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::download::DownloadError;
-use crate::s3::{ArchiveArguments, S3Archive};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 

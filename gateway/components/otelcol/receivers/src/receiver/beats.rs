@@ -31,7 +31,6 @@ mod frames;
 
 use std::{sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use connection::BeatsListener;
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -40,11 +39,12 @@ use engine::{
         tls::ServerTls,
     },
 };
+use otelcol_shared::ServerTlsBlock;
+use support::ArgumentError;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use super::fluentforward::LogsOutput;
-use crate::ServerTlsBlock;
 
 /// The arguments of `otelcol.receiver.beats`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

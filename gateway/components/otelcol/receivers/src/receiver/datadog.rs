@@ -36,24 +36,23 @@ mod intake;
 
 use std::{sync::Arc, time::Duration};
 
-use common::clock;
 use engine::delivery::AcceptedBatch;
 use engine::net::response::{HttpResponse, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
+use otelcol_shared::{DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use protos::{
     Signal,
     datadog::{self, LogOptions, TraceIds, Tracer},
 };
 use serde_json::json;
+use support::clock;
 
 use self::intake::{IntakeBlock, IntakeForwarder};
 use super::{
-    super::{DebugMetrics, OutputBlock},
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
 };
 
 /// The arguments of `otelcol.receiver.datadog`.

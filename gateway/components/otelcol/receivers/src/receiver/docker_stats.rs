@@ -20,10 +20,6 @@ mod container;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{self, DockerHost},
-};
 use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::search,
@@ -34,8 +30,12 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use regex::Regex;
 use serde_json::Value;
+use support::{
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    docker::{self, DockerHost},
+};
 
-use crate::{
+use crate::polling::{
     endpoint::{EndpointError, RESPONSE_BYTES_MAX},
     json::JsonFields,
     scrape::Scrape,
@@ -208,7 +208,7 @@ impl DockerScraper {
         if json.is_empty() {
             return Ok(Value::Null);
         }
-        crate::endpoint::parse_json(&json).context("invalid Docker API response")
+        crate::polling::endpoint::parse_json(&json).context("invalid Docker API response")
     }
 }
 
@@ -217,7 +217,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{assert_lines, scrape_once};
+    use crate::polling::testing::{assert_lines, scrape_once};
 
     async fn scrape_container(status: u16, stats: Value) -> String {
         let details = json!({
@@ -230,7 +230,7 @@ mod tests {
             (200, details.to_string()),
             (status, stats.to_string()),
         ];
-        let address = common::testing::mock_server(responses).await;
+        let address = support::testing::mock_server(responses).await;
         let body = format!(
             "endpoint = \"tcp://{address}\"\nenv_vars_to_metric_labels = {{TIER = \"tier\"}}"
         );

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use common::ArgumentError;
+use otelcol_shared::statements;
 use stanza::{AttributeTemplates, OperatorPipeline};
+use support::ArgumentError;
 use syntax::{Object, Value};
 
 use super::operators::{DefaultScope, pipeline};
-use crate::statements;
 
 /// How entries are enriched and parsed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

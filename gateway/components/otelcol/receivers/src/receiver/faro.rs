@@ -34,15 +34,14 @@ use engine::{
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
+use otelcol_shared::{DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use protos::Signal;
 
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
 };
-use crate::{DebugMetrics, OutputBlock};
 
 /// Arguments of `otelcol.receiver.faro`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -34,12 +34,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError, clock,
-    files::{FilePositions, Glob, GlobSearch, StartPosition, TailContext, TailSource, TailedFiles},
-    positions::TargetPosition,
-    source_output::SourceOutput,
-};
 use engine::{
     batch::Labels,
     discovery::Target,
@@ -49,23 +43,26 @@ use engine::{
 use filebeat::{FileInputs, FileSelector, FilebeatBlock};
 use legacy::{LegacyPositions, LegacyPositionsBlock};
 use order::OrderingCriteria;
+use otelcol_shared::{
+    AuthHandler, DebugMetrics, OutputBlock, statements, storage::known_files::KnownFiles,
+};
 use owner::FileAttributes;
 use protos::Signal;
 use records::PendingRecords;
 use stanza::{AttributeTemplates as Attributes, ConfigError, OperatorPipeline, SplitConfig};
+use support::{
+    ArgumentError, clock,
+    files::{FilePositions, Glob, GlobSearch, StartPosition, TailContext, TailSource, TailedFiles},
+    positions::TargetPosition,
+    rate_limited_log::RateLimitedLog,
+    source_output::SourceOutput,
+};
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{
-        AuthHandler, DebugMetrics, OutputBlock, rate_limited_log::RateLimitedLog,
-        storage::known_files::KnownFiles,
-    },
-    operators::{
-        DefaultScope, MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline,
-    },
+use super::operators::{
+    DefaultScope, MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline,
 };
-use crate::statements;
 
 /// The longest polling interval for idle files.
 const QUIET_PAUSE: Duration = Duration::from_secs(1);

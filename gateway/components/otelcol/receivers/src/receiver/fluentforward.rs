@@ -23,26 +23,24 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use common::{
-    ArgumentError, clock,
-    socket_listener::{self, LineProtocol, ListenerContext, StreamParser},
-    source_output::{Drops, SourceOutput},
-};
 use engine::{
     batch::{Codec, CodecError, MemoryBudget, OtlpPayload, Payload, Refusal},
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, listener::has_port, reservation::RequestReservation},
 };
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, ServerTlsBlock};
 use protos::{
     Budget, Signal,
     fluent::{self, Event, RecordBody, Scan},
 };
+use support::{
+    ArgumentError, clock,
+    rate_limited_log::RateLimitedLog,
+    socket_listener::{self, LineProtocol, ListenerContext, StreamParser},
+    source_output::{Drops, SourceOutput},
+};
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
-
-use super::super::{
-    ConsumerHandle, DebugMetrics, OutputBlock, ServerTlsBlock, rate_limited_log::RateLimitedLog,
-};
 
 /// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
@@ -413,7 +411,7 @@ impl StreamParser for ForwardConnection {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -21,13 +21,13 @@
 
 use std::sync::Arc;
 
-use common::clock;
 use engine::{
     delivery::AcceptedBatch,
     net::response::{HttpResponse, only_post, plain, refuse},
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
+use otelcol_shared::{DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use percent_encoding::percent_decode;
 use protos::{
     Budget, FormatError, Signal, Translated,
@@ -35,14 +35,13 @@ use protos::{
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use support::clock;
 
 use super::{
-    super::{DebugMetrics, OutputBlock},
     admission::BodyFormat,
     fluentforward::LogsOutput,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
 };
 
 /// The copies of a body while it is unescaped, repaired and encoded as MessagePack.

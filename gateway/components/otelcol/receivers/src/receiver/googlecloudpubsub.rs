@@ -32,19 +32,18 @@ mod forward;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    google::pubsub::{MESSAGES_MAX, PubsubEndpoint, SubscriptionClient, SubscriptionOptions},
-    rate_limited_log::RateLimitedLog,
+use cloud::google::pubsub::{
+    MESSAGES_MAX, PubsubEndpoint, SubscriptionClient, SubscriptionOptions,
 };
 use encoding::MessageEncoding;
 use engine::graph::{self, ComponentContext, ComponentError, TenantRole};
 use forward::MessageForwarder;
 use http::{HeaderValue, uri::Authority};
+use otelcol_shared::{DebugMetrics, OutputBlock};
+use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::RequestAdmission;
-use crate::{DebugMetrics, OutputBlock};
 
 /// Arguments of `otelcol.receiver.googlecloudpubsub`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -266,7 +265,7 @@ impl graph::Component for Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

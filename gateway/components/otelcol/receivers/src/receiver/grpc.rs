@@ -19,15 +19,13 @@ use engine::{
     },
 };
 use http::{HeaderValue, Response, StatusCode};
+use otelcol_shared::server_settings::GrpcSettings;
 use protos::response::PartialSuccess;
+use support::identity::ClientIdentifier;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::{
-    admission::{BodyFormat, IncomingRequest, RequestAdmission},
-    identity::ClientIdentifier,
-    settings::GrpcSettings,
-};
+use super::admission::{BodyFormat, IncomingRequest, RequestAdmission};
 
 /// The supported encodings, which are advertised in error responses.
 const ENCODINGS: HeaderValue = HeaderValue::from_static("identity,gzip,zstd,deflate,snappy,lz4");

@@ -42,7 +42,7 @@ use self::{
     filter::FilterArguments,
     procfs::{HostFiles, ReadError},
 };
-use crate::{
+use crate::polling::{
     scrape::Scrape,
     scraper::{MetricsScraper, ScrapeArguments},
 };

@@ -22,14 +22,11 @@ use http::{
 };
 use http_body::Body;
 use hyper::body::Incoming;
+use otelcol_shared::{OutputBlock, server_settings::HttpSettings};
+use support::identity::{ClientIdentifier, ClientIdentity};
 use tower::Service;
 
-use super::{
-    super::OutputBlock,
-    admission::{BodyFormat, IncomingRequest, RequestAdmission},
-    identity::{ClientIdentifier, ClientIdentity},
-    settings::HttpSettings,
-};
+use super::admission::{BodyFormat, IncomingRequest, RequestAdmission};
 
 /// The routes of one HTTP receiver.
 pub(super) trait RouteHandler: Send + Sync + 'static {

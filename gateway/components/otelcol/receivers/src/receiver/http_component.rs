@@ -3,18 +3,15 @@
 
 use std::sync::Arc;
 
-use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::ListenAddress,
 };
+use otelcol_shared::{OutputBlock, server_settings::HttpSettings};
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::OutputBlock,
-    http::{HttpIngest, RouteHandler, service},
-    settings::HttpSettings,
-};
+use super::http::{HttpIngest, RouteHandler, service};
 
 /// The arguments of a receiver that consists of one HTTP server.
 pub(super) trait HttpReceiver:

@@ -23,14 +23,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{ArgumentError, blocks::http_client::HttpClientArguments, sharding::ClusteringBlock};
 use engine::graph::{ComponentError, ErrorContext};
 use futures::future::join_all;
 use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt;
+use support::{ArgumentError, blocks::http_client::HttpClientArguments, sharding::ClusteringBlock};
 use tokio::time::{Instant, timeout};
 
-use crate::{
+use crate::polling::{
     endpoint::HttpEndpoint,
     otlp::{int_attribute, string_attribute},
     ownership::Ownership,
@@ -225,11 +225,11 @@ impl HttpCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{assert_lines, scrape_once};
+    use crate::polling::testing::{assert_lines, scrape_once};
 
     #[tokio::test]
     async fn responses_and_timeouts_are_reported_without_credentials() {
-        let failing = common::testing::mock_server(vec![(503, "busy".to_owned())]).await;
+        let failing = support::testing::mock_server(vec![(503, "busy".to_owned())]).await;
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let hung = listener.local_addr().unwrap();
         let body = format!(

@@ -18,7 +18,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     delivery::AcceptedBatch,
@@ -29,18 +28,18 @@ use engine::{
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::Incoming;
+use otelcol_shared::{DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use protos::{
     FormatError, Signal,
     influx::{self, Times},
 };
 use serde_json::json;
+use support::clock;
 
 use super::{
-    super::{DebugMetrics, OutputBlock},
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
 };
 
 /// The reported InfluxDB version. Some clients do not write without one.

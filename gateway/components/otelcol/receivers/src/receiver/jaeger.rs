@@ -29,7 +29,6 @@ mod agent;
 use std::{fmt::Display, sync::Arc};
 
 use agent::UdpAgentServer;
-use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{
@@ -39,19 +38,21 @@ use engine::{
 };
 use futures::future::try_join_all;
 use http::{StatusCode, request::Parts};
+use otelcol_shared::{
+    AuthHandler, DebugMetrics, OutputBlock,
+    server_settings::{GrpcSettings, HttpSettings, KeepaliveBlock},
+};
 use protos::{
     Signal,
     jaeger::{Protocol, from_proto, from_thrift},
 };
+use support::{ArgumentError, identity::ClientIdentifier};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{AuthHandler, DebugMetrics, OutputBlock},
     admission::{BodyFormat, RequestAdmission},
     grpc::{self, GrpcService},
     http::{HttpIngest, content_type, service},
-    identity::ClientIdentifier,
-    settings::{GrpcSettings, HttpSettings, KeepaliveBlock},
     spans::SpanRouteHandler,
 };
 

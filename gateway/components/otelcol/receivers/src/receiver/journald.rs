@@ -22,9 +22,10 @@ mod reader;
 
 use std::{collections::BTreeMap, process::Stdio, sync::Arc};
 
-use common::{ArgumentError, clock, positions::PositionStore};
 use engine::graph::{self, ComponentContext, ComponentError, ErrorContext};
+use otelcol_shared::OutputBlock;
 use stanza::journal_cursor::{self, JournalCursor};
+use support::{ArgumentError, clock, positions::PositionStore};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{ChildStderr, Command},
@@ -32,7 +33,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{entry_settings::EntrySettings, filelog::StartAt};
-use crate::OutputBlock;
 
 const CURSOR_KEY: u64 = 1;
 

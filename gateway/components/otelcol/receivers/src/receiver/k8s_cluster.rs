@@ -31,7 +31,7 @@ use self::{
     cache::ClusterCache,
     objects::{NodeMetrics, ObjectConverter},
 };
-use crate::{
+use crate::polling::{
     catalog::MetricDefinition,
     kubernetes::{self, ClusterAccess},
     ownership::Ownership,
@@ -124,7 +124,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build, print};
 
     #[test]
     fn objects_become_metrics() {

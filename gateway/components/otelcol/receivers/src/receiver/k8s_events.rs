@@ -20,11 +20,11 @@
 use std::sync::Arc;
 
 use engine::graph::{self, ComponentContext, ComponentError};
-use otelcol::OutputBlock;
+use otelcol_shared::OutputBlock;
 use tokio_util::sync::CancellationToken;
 
 use super::k8sobjects;
-use crate::{kubernetes::ClusterAccess, scraper::Exports};
+use crate::polling::{kubernetes::ClusterAccess, scraper::Exports};
 
 /// Arguments of `otelcol.receiver.k8s_events`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -34,11 +34,11 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, positions::PositionStore, source_output::SourceOutput};
 use engine::graph::{self, ComponentContext, ComponentError, Fanout, Health};
 use futures::{FutureExt, future::join_all};
-use otelcol::OutputBlock;
+use otelcol_shared::OutputBlock;
 use protos::Signal;
+use support::{ArgumentError, positions::PositionStore, source_output::SourceOutput};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -46,7 +46,7 @@ use self::{
     reader::{ObjectReader, ReaderContext},
     records::RecordFormat,
 };
-use crate::{
+use crate::polling::{
     kubernetes::{self, ClusterAccess, collection::ChangeType},
     scraper::Exports,
 };

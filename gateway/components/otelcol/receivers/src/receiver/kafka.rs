@@ -35,10 +35,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    ArgumentError, ArgumentWarning,
-    kafka::{check_brokers, keep_reading, record_tenant, strategy_warning, wanted},
-};
 use encoding::RecordEncoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
@@ -53,21 +49,23 @@ use kafka::{
         RecordHandler, TopicSubscription,
     },
 };
+use otelcol_shared::{
+    DebugMetrics, OutputBlock,
+    blocks::ClientTlsBlock,
+    kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
+};
 use protos::{
     Budget, Signal,
     edit::{Encoded, edit},
 };
+use support::{
+    ArgumentError, ArgumentWarning,
+    identity::ClientIdentity,
+    kafka::{check_brokers, keep_reading, record_tenant, strategy_warning, wanted},
+};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::{
-        DebugMetrics, OutputBlock,
-        exporter::blocks::ClientTlsBlock,
-        kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
-    },
-    admission::{BodyFormat, INVALID, IncomingRequest, RequestAdmission},
-    identity::ClientIdentity,
-};
+use super::admission::{BodyFormat, INVALID, IncomingRequest, RequestAdmission};
 
 /// Bytes of records that are forwarded together.
 const BATCH_BYTES: usize = 1 << 20;
@@ -772,7 +770,7 @@ impl RecordHandler for RecordForwarder {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -19,7 +19,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{ArgumentWarning, sharding::ClusteringBlock};
 use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::search,
@@ -29,14 +28,15 @@ use kafka::{
     ClusterClient, IDLE_TIMEOUT, PartitionEnd, PartitionId,
     cluster::{ClusterMetadata, ConsumerGroup},
 };
-use otelcol::{
-    exporter::blocks::ClientTlsBlock,
+use otelcol_shared::{
+    blocks::ClientTlsBlock,
     kafka::{AuthenticationBlock, access, tls_warnings},
 };
 use protos::otlp::common::v1::KeyValue;
 use regex::Regex;
+use support::{ArgumentWarning, sharding::ClusteringBlock};
 
-use crate::{
+use crate::polling::{
     otlp::{int_attribute, string_attribute},
     ownership::Ownership,
     scrape::{Scrape, ScrapedResource},
@@ -338,7 +338,7 @@ fn record_group(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build, print};
 
     #[test]
     fn lag_covers_only_topics_with_a_commit() {

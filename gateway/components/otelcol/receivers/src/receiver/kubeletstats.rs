@@ -24,11 +24,11 @@
 
 mod summary;
 
-use common::blocks::http_client::HttpClientArguments;
 use engine::graph::{ComponentError, ErrorContext};
 use serde_json::Value;
+use support::blocks::http_client::HttpClientArguments;
 
-use crate::{
+use crate::polling::{
     endpoint::HttpEndpoint,
     scrape::Scrape,
     scraper::{MetricsScraper, ScrapeArguments},
@@ -202,7 +202,7 @@ fn default_to_service_account(client: &mut HttpClientArguments) {
 
 async fn get_json(endpoint: &HttpEndpoint, scrape: &Scrape) -> Result<Value, ComponentError> {
     let body = endpoint.get(scrape.timeout).await?;
-    crate::endpoint::parse_json(&body).context("invalid kubelet response")
+    crate::polling::endpoint::parse_json(&body).context("invalid kubelet response")
 }
 
 #[cfg(test)]
@@ -210,7 +210,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{assert_lines, scrape_once};
+    use crate::polling::testing::{assert_lines, scrape_once};
 
     #[tokio::test]
     async fn summary_is_joined_with_the_pod_list() {
@@ -233,9 +233,11 @@ mod tests {
             },
             "status": {"containerStatuses": [{"name": "app", "containerID": "cri-o://1a"}]},
         }]});
-        let address =
-            common::testing::mock_server(vec![(200, summary.to_string()), (200, pods.to_string())])
-                .await;
+        let address = support::testing::mock_server(vec![
+            (200, summary.to_string()),
+            (200, pods.to_string()),
+        ])
+        .await;
         let body = format!(
             r#"endpoint = "{address}"
             auth_type = "none"
@@ -266,7 +268,7 @@ mod tests {
     async fn summary_is_reported_if_the_pod_list_fails() {
         let summary = json!({"node": {"cpu": {"usageNanoCores": 250_000_000}}});
         let responses = vec![(200, summary.to_string()), (403, String::new())];
-        let address = common::testing::mock_server(responses).await;
+        let address = support::testing::mock_server(responses).await;
         let body =
             format!("endpoint = \"http://{address}\"\nextra_metadata_labels = [\"container.id\"]");
         assert_lines(

@@ -6,29 +6,28 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    clock,
-    socket_listener::{self, DatagramParser, LineProtocol, ListenerContext, StreamParser},
-    source_output::{Drops, SourceOutput},
-};
 use encoding_rs::Decoder;
 use engine::{
     batch::Payload,
     graph::ComponentContext,
     net::{names_of, tls::ServerTlsHandle},
 };
+use otelcol_shared::OutputBlock;
 use protos::Signal;
 use stanza::{
     AttributeTemplates, EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState,
     SplitConfig, Value,
     syslog::{FrameDecoder, FramingConfig},
 };
+use support::{
+    clock,
+    rate_limited_log::RateLimitedLog,
+    socket_listener::{self, DatagramParser, LineProtocol, ListenerContext, StreamParser},
+    source_output::{Drops, SourceOutput},
+};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    super::{OutputBlock, rate_limited_log::RateLimitedLog},
-    operators::{DefaultScope, TextEncoding, log_failures, payload},
-};
+use super::operators::{DefaultScope, TextEncoding, log_failures, payload};
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -21,10 +21,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::{
-    clock,
-    receivers::loki::{LogsReceiver, ReceiverExports},
-};
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, OtlpPayload, Payload,
@@ -33,6 +29,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use indexmap::IndexMap;
+use otelcol_shared::{OutputBlock, output::SignalRouter};
 use protos::{
     MemoryMeter, Signal,
     otlp::{
@@ -42,8 +39,10 @@ use protos::{
     },
     write,
 };
-
-use super::super::{OutputBlock, output::SignalRouter};
+use support::{
+    clock,
+    receivers::loki::{LogsReceiver, ReceiverExports},
+};
 
 /// Field numbers of a request's resources, and of a resource's scopes and a scope's records.
 const RESOURCES: u32 = 1;

@@ -16,10 +16,10 @@
 //! }
 //! ```
 
-use common::{blocks::http_client::HttpClientArguments, sharding::ClusteringBlock};
 use engine::graph::ComponentError;
+use support::{blocks::http_client::HttpClientArguments, sharding::ClusteringBlock};
 
-use crate::{
+use crate::polling::{
     endpoint::HttpEndpoint,
     ownership::Ownership,
     scrape::Scrape,
@@ -98,10 +98,10 @@ impl MetricsScraper for NginxScraper {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::mock_server;
+    use support::testing::mock_server;
 
     use super::*;
-    use crate::testing::{assert_lines, scrape_once};
+    use crate::polling::testing::{assert_lines, scrape_once};
 
     const PAGE: &str = "Active connections: 6 \nserver accepts handled requests\n 9 8 20 \nReading: 1 Writing: 2 Waiting: 3 \n";
 

@@ -3,23 +3,21 @@
 
 use std::time::Duration;
 
-use common::{ArgumentError, charset::Charset};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, X_USER_DEFINED};
 use engine::{
     batch::{OtlpPayload, Payload},
     graph::{ComponentError, ErrorContext},
     relabel::search,
 };
+use otelcol_shared::statements;
 use protos::{Signal, otlp::common::v1::InstrumentationScope};
 use stanza::{
     ConfigError, EntryBoundary, LogEntry, Map, OperatorPipeline, PipelineState, SettingError,
     SplitConfig, Value as Json,
 };
+use support::{ArgumentError, charset::Charset, rate_limited_log::RateLimitedLog};
 use syntax::{FromValue, Object, Value, value::Number};
 use tokio::time::Instant;
-
-use super::super::rate_limited_log::RateLimitedLog;
-use crate::statements;
 
 /// A character encoding is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -242,7 +240,7 @@ pub(super) fn payload(entries: Vec<LogEntry>, scope: &DefaultScope) -> Payload {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

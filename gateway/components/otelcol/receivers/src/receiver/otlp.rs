@@ -31,15 +31,16 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
+use otelcol_shared::{AuthHandler, output::SignalRouter, sharding::Sharing};
+use support::identity::ClientIdentifier;
 use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::{AuthHandler, keyed_output::KeyedOutput, output::SignalRouter, sharding::Sharing},
+    super::keyed_output::KeyedOutput,
     admission::{BodyFormat, RequestAdmission},
     grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
-    identity::ClientIdentifier,
 };
 
 pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock};
@@ -47,7 +48,7 @@ pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock
 /// The default `max_connection_age` in a cluster. With the jitter, a new node behind a TCP load
 /// balancer has its share of the clients within two minutes.
 const CLUSTER_CONNECTION_AGE: Duration = Duration::from_secs(90);
-pub use common::tenant::TenantBlock;
+pub use support::tenant::TenantBlock;
 
 /// The `Export` method of each OTLP service.
 const METHODS: [(&str, Signal); 4] = [
@@ -202,7 +203,7 @@ impl Component {
         let outputs = self.outputs();
         RequestAdmission {
             intake: Intake::with_own_buffers(&self.ctx),
-            guarded: common::tenant_admission::guard(&self.ctx, outputs.clone()),
+            guarded: support::tenant_admission::guard(&self.ctx, outputs.clone()),
             sharing: self.sharing(&outputs),
             outputs,
             memory: self.ctx.services().memory().clone(),

@@ -27,13 +27,13 @@ use collectors::{
     QueryError,
     postgres::{DataSource, NamedRow, PostgresSession},
 };
-use common::{ArgumentError, sharding::ClusteringBlock};
 use engine::graph::{ComponentError, ErrorContext};
+use support::{ArgumentError, sharding::ClusteringBlock};
 use syntax::Secret;
 use tokio::time::Instant;
 
 use self::queries::StatisticsQuery;
-use crate::{
+use crate::polling::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape},
@@ -264,7 +264,7 @@ fn record_row(group: &str, row: &NamedRow, identity: &[(&str, &str)], scrape: &m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build, print};
 
     #[test]
     fn columns_become_attributes_and_points() {

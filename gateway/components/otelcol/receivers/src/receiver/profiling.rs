@@ -23,18 +23,18 @@ mod request;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{ArgumentError, clock, scrape::output::ScrapeOutput};
 use engine::{
     batch::{Batch, BatchContext, OtlpProfilesPayload, Signal},
     graph::{self, ComponentContext, ComponentError, Fanout, Health},
 };
-use otelcol::ProfilesOutputBlock;
+use otelcol_shared::ProfilesOutputBlock;
 use profiler::{Profiler, explain_start_error};
 use protos::pprof::Times;
+use support::{ArgumentError, clock, scrape::output::ScrapeOutput};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::scraper::Exports;
+use crate::polling::scraper::Exports;
 
 /// Maximum sleep of the sampling thread, which limits how long it outlives the component.
 const PAUSE_MAX: Duration = Duration::from_millis(200);

@@ -19,17 +19,16 @@
 
 use std::sync::Arc;
 
-use common::receivers::prometheus::{MetricsReceiver, ReceiverExports};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
 };
+use otelcol_shared::{DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{
     Signal,
     prometheus::to_otlp::{Dropped, Origin, convert, converted_size},
 };
-
-use super::super::{DebugMetrics, OutputBlock, output::SignalRouter};
+use support::receivers::prometheus::{MetricsReceiver, ReceiverExports};
 
 /// Arguments of `otelcol.receiver.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -32,7 +32,7 @@ use std::{
     time::Duration,
 };
 
-use common::kubernetes::ServerArguments;
+use ::kubernetes::ServerArguments;
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use futures::{FutureExt, StreamExt};
 use kube::{
@@ -43,7 +43,7 @@ use kube::{
         watcher::{Config, Event, watcher},
     },
 };
-use otelcol::OutputBlock;
+use otelcol_shared::OutputBlock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -51,7 +51,7 @@ use self::{
     children::PodReceivers,
     templates::{ReceiverTemplate, TemplateBlock},
 };
-use crate::{kubernetes, scraper::Exports};
+use crate::polling::{kubernetes, scraper::Exports};
 
 /// How often the health of the started receivers is summarised.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);

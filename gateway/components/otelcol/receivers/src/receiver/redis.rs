@@ -19,17 +19,17 @@
 use std::collections::BTreeMap;
 
 use collectors::{dial::Stream, redis::query_info};
-use common::{ArgumentError, clock, sharding::ClusteringBlock};
 use engine::{
     graph::{ComponentError, ErrorContext},
     net::dial::{DialSettings, Dialer},
 };
 use http::Uri;
-use otelcol::exporter::blocks::ClientTlsBlock;
+use otelcol_shared::blocks::ClientTlsBlock;
+use support::{ArgumentError, clock, sharding::ClusteringBlock};
 use syntax::Secret;
 use tokio::net::UnixStream;
 
-use crate::{
+use crate::polling::{
     endpoint::{SocketTransport, host_and_port},
     ownership::Ownership,
     scrape::{PointValue, Scrape, ScrapedResource},
@@ -196,7 +196,7 @@ fn list_value<'a>(list: &'a str, key: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build, print};
 
     const ARGUMENTS: &str = "endpoint = \"redis:6379\"\nmetrics = {\"redis.cmd.latency\" = true}";
 

@@ -23,7 +23,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use common::clock;
 use engine::{
     batch::{Refusal, RefusalKind},
     delivery::AcceptedBatch,
@@ -34,18 +33,18 @@ use engine::{
 };
 use http::{HeaderValue, Method, StatusCode, Uri, header, request::Parts};
 use hyper::body::Incoming;
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use protos::{
     FormatError, Signal, Translated,
     splunk::{self, HecError, Options},
 };
 use serde_json::json;
+use support::clock;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, OutputBlock},
     admission::BodyFormat,
     http::{HttpIngest, ReceivedRequest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
 };
 
 /// The resource attribute for the client's token.

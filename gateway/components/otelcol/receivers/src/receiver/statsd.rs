@@ -26,16 +26,16 @@ mod listener;
 
 use std::{sync::Arc, time::Duration};
 
-use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::ListenAddress,
 };
+use otelcol_shared::OutputBlock;
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
 use self::{distribution::DistributionMapping, listener::StatsdListener};
 use super::{operators::DefaultScope, tcplog::check_address};
-use crate::OutputBlock;
 
 /// Arguments of `otelcol.receiver.statsd`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

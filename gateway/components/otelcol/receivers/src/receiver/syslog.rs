@@ -26,18 +26,18 @@
 
 use std::sync::Arc;
 
-use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, tls::ServerTlsHandle},
 };
 use futures::future::join;
+use otelcol_shared::{DebugMetrics, OutputBlock, ServerTlsBlock};
 use stanza::syslog::FramingConfig;
+use support::{ArgumentError, socket_listener};
 use syntax::{ByteSize, Object, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, OutputBlock, ServerTlsBlock},
     entry_settings::EntrySettings,
     lines::{LineListener, LineSettings},
     operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
@@ -389,7 +389,7 @@ impl graph::Component for Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -21,16 +21,16 @@
 
 use std::sync::Arc;
 
-use common::{ArgumentError, socket_listener};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{ListenAddress, listener::has_port, tls::ServerTlsHandle},
 };
+use otelcol_shared::{DebugMetrics, OutputBlock, ServerTlsBlock};
+use support::{ArgumentError, socket_listener};
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, OutputBlock, ServerTlsBlock},
     entry_settings::EntrySettings,
     lines::{LineListener, LineSettings},
     operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming},
@@ -182,7 +182,7 @@ impl graph::Component for Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -19,17 +19,16 @@
 
 use std::sync::Arc;
 
-use common::clock;
 use engine::net::response::HttpResponse;
 use http::{HeaderMap, request::Parts};
+use otelcol_shared::{DebugMetrics, OutputBlock, server_settings::HttpSettings};
 use protos::zipkin::{Format, Options, translate};
+use support::clock;
 
 use super::{
-    super::{DebugMetrics, OutputBlock},
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check},
-    settings::HttpSettings,
     spans::SpanRouteHandler,
 };
 

@@ -1,7 +1,7 @@
 //! The `link` block of the OTLP exporters.
 
-use common::blocks::link::LinkLimits;
 use engine::{batch::Signal, delivery::UplinkSettings};
+use support::blocks::link::LinkLimits;
 
 /// Configures how the exporter uses a slow or metered network link.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

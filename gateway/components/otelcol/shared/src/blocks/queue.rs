@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use common::ArgumentError;
 use engine::{
     batch::MergeSettings,
     delivery::{CatchUp, OnFull, QueueBudget, QueueSettings, QueueSize},
 };
+use support::ArgumentError;
 use syntax::ByteSize;
 
 use crate::AuthHandler;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::delivery::RetryPolicy;
+use support::ArgumentError;
 
 /// Configures retries of failed requests.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    tls::{self, TpmBlock, pem},
-};
 use engine::{
     graph::ComponentError,
     net::tls::{ClientTls, TlsSettings, left_out},
+};
+use support::{
+    ArgumentError,
+    tls::{self, TpmBlock, pem},
 };
 use syntax::Secret;
 

@@ -9,7 +9,7 @@ const HASH_DIGITS: usize = 20;
 const BITS_AFTER_TIME: u32 = 80;
 
 /// Formats a version 7 UUID as a number of fixed length.
-pub(crate) fn format_number(id: Uuid) -> String {
+pub fn format_number(id: Uuid) -> String {
     let milliseconds = id.as_u128() >> BITS_AFTER_TIME;
     let (_, hash) = id.as_u64_pair();
 
@@ -17,7 +17,7 @@ pub(crate) fn format_number(id: Uuid) -> String {
 }
 
 /// The Unix milliseconds in an object's key, unless its ID is random.
-pub(crate) fn parse_time(key: &str) -> Option<i64> {
+pub fn parse_time(key: &str) -> Option<i64> {
     let (_, name) = key.rsplit_once('_')?;
     let (id, _) = name.split_once('.')?;
     if id.len() == TIME_DIGITS + HASH_DIGITS {

@@ -49,11 +49,11 @@ impl From<KnownFileEntry> for KnownFile {
 
 /// The imported offsets.
 #[derive(Default)]
-pub(crate) struct KnownFiles(Vec<KnownFile>);
+pub struct KnownFiles(Vec<KnownFile>);
 
 impl KnownFiles {
     /// Loads the offsets stored for the component `id` in a storage directory.
-    pub(crate) fn left_in(folder: Option<&Path>, id: &str) -> Self {
+    pub fn left_in(folder: Option<&Path>, id: &str) -> Self {
         let kinds = ["filelog", "file_log"];
         let mut known = Vec::new();
         let mut add = |path: &Path, files: io::Result<Vec<KnownFile>>| match files {
@@ -90,7 +90,7 @@ impl KnownFiles {
     }
 
     /// Returns the offset for the file at `path`, if its fingerprint is known.
-    pub(crate) fn offset(&self, path: &str) -> Option<u64> {
+    pub fn offset(&self, path: &str) -> Option<u64> {
         let longest = self.0.iter().map(|known| known.first.len()).max()?;
         let mut first = vec![0; longest];
         let read = File::open(path).and_then(|file| file.read_at(&mut first, 0));

@@ -1,8 +1,7 @@
 //! The `otelcol.storage.*` components, and importing of a Collector's stored state.
 
 mod bolt;
-pub mod file;
-pub(crate) mod known_files;
+pub mod known_files;
 pub mod queue_import;
 
 use std::{

@@ -13,7 +13,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::positions::PositionStore;
 use engine::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, RefusalKind},
     delivery::Intake,
@@ -22,6 +21,7 @@ use engine::{
 use prost::Message;
 use protos::{Budget, Signal};
 use rustix::fs::{FlockOperation, flock};
+use support::positions::PositionStore;
 use tokio::time::sleep;
 use xxhash_rust::xxh64::xxh64;
 

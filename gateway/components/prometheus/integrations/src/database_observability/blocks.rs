@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use collectors::observability::ProviderInfo;
-use common::{ArgumentError, ArgumentWarning};
+use support::{ArgumentError, ArgumentWarning};
 
 /// The cloud provider that hosts the database. Set at most one block.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]

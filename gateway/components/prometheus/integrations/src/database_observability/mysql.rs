@@ -62,14 +62,13 @@ use collectors::{
         mysql::{ExplainPlanOptions, MysqlObserverOptions, ObservedServer, QuerySampleOptions},
     },
 };
-use common::{
-    ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::ClusteringBlock,
-};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
-use prometheus::exporter::mysql as exporter;
+use support::{
+    ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::ClusteringBlock,
+};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
@@ -77,6 +76,7 @@ use super::{
     blocks::{CloudProvider, CollectorSelection, check_interval, check_ratio},
     watch::{DatabaseMonitor, MonitoredDatabase},
 };
+use crate::exporter::mysql as exporter;
 
 /// The available collectors and whether each is enabled by default.
 const COLLECTORS: &[(&str, bool)] = &[
@@ -578,7 +578,7 @@ impl graph::Component for Component {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     #[test]
     fn accepts_alloy_arguments() {

@@ -61,14 +61,13 @@ use collectors::{
     },
     postgres::DataSource,
 };
-use common::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, StagedWrites},
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
     ledger::ItemOutcome,
 };
-use prometheus::exporter::postgres as exporter;
+use support::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
@@ -76,6 +75,7 @@ use super::{
     blocks::{CloudProvider, CollectorSelection, check_interval, check_ratio},
     watch::{DatabaseMonitor, MonitoredDatabase},
 };
+use crate::exporter::postgres as exporter;
 
 /// The available collectors. All are enabled by default.
 const COLLECTORS: &[(&str, bool)] = &[
@@ -416,7 +416,7 @@ impl Consumer for Component {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     #[test]
     fn accepts_alloy_arguments() {

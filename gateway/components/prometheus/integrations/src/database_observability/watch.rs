@@ -12,12 +12,6 @@ use collectors::observability::{
     CONNECTION_INFO, DatabaseObserver, EventSender, LogLine, ObserverEvent, ProviderInfo,
     ServerIdentity,
 };
-use common::{
-    receivers::loki::LogsReceiver,
-    sharding::{ClusteringBlock, LocalShard},
-    source_output::{AttachedState, PipelineRefused, SourceOutput},
-    time::now,
-};
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
@@ -30,6 +24,12 @@ use futures::{
     future::{BoxFuture, Shared, WeakShared, join_all},
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    receivers::loki::LogsReceiver,
+    sharding::{ClusteringBlock, LocalShard},
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
+    time::now,
+};
 use tokio::{
     sync::{mpsc::Receiver, watch},
     time::sleep,

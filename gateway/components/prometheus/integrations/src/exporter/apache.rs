@@ -27,16 +27,16 @@ use std::{
 };
 
 use collectors::apache;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig},
+};
 
 use super::MetricsSource;
 

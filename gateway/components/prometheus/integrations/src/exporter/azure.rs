@@ -27,11 +27,9 @@ mod tags;
 
 pub use arguments::Arguments;
 
-use common::{
+use cloud::{
     azure::{AzureEnvironment, AzureIdentity, ResourceManager},
-    blocks::http_client::HttpClientArguments,
     cloud_api::CloudApiError,
-    response_memory,
 };
 use engine::{
     batch::MemoryBudget,
@@ -43,6 +41,7 @@ use inventory::ResourceInventory;
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use samples::SampleSet;
 use serde_json::Value;
+use support::{blocks::http_client::HttpClientArguments, response_memory};
 
 use super::MetricsSource;
 

@@ -39,13 +39,13 @@ use std::{
 };
 
 use collectors::blackbox::{DEFAULT_MODULE, ProbeError, ProbeModules, ProbeRequest};
-use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
 
 use super::MetricsSource;
@@ -385,13 +385,13 @@ fn load(file: &str) -> Result<LoadedModules, String> {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
     use engine::{
         batch::MemoryBudget,
         services::Services,
         telemetry::{LogHandle, TIMEOUT_HEADER},
     };
     use http::{HeaderMap, HeaderValue, Uri};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

@@ -37,13 +37,13 @@ use collectors::{
     },
     unix::HostPaths,
 };
-use common::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::dial::sentence,
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
 use tokio::time::Instant;
 
 use super::MetricsSource;

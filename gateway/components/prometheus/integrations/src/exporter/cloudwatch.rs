@@ -46,7 +46,6 @@ use std::{
 };
 
 use collectors::cloudwatch::{self, CloudWatch, CloudWatchJob, JobKind, SupportedService};
-use common::{ArgumentError, ArgumentWarning, response_memory};
 use engine::{
     batch::MemoryBudget,
     graph::{ComponentContext, ComponentError},
@@ -54,6 +53,7 @@ use engine::{
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
+use support::{ArgumentError, ArgumentWarning, response_memory};
 
 use super::MetricsSource;
 
@@ -474,7 +474,7 @@ impl MetricsSource for CloudWatchSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

@@ -26,16 +26,16 @@
 use std::{env, time::Duration};
 
 use collectors::consul::{ConsulCollector, ConsulOptions};
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClientArguments, TlsConfig},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClientArguments, TlsConfig},
+};
 use syntax::Secret;
 
 use super::{

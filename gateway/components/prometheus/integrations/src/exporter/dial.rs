@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use collectors::dial::{Dialer, Stream};
-use common::blocks::http_client::TlsConfig;
 use engine::{
     graph::ComponentError,
     net::dial::{self, DialSettings},
 };
 use http::Uri;
+use support::blocks::http_client::TlsConfig;
 use tokio::net::UnixStream;
 
 /// Creates a dialer for `host:port` addresses and Unix sockets. TCP connections use TLS if `tls` is

@@ -21,13 +21,13 @@
 //! Corten adds the metric `dnsmasq_up`, which is 0 while the server does not respond.
 
 use collectors::dnsmasq::DnsmasqCollector;
-use common::ArgumentError;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::ArgumentError;
 
 use super::MetricsSource;
 

@@ -28,15 +28,15 @@
 use std::time::Duration;
 
 use collectors::elasticsearch::{ElasticsearchCollector, ElasticsearchOptions};
-use common::{
-    ArgumentError,
-    blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig},
+};
 
 use super::{
     MetricsSource, pair,

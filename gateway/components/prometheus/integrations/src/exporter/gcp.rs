@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use common::{ArgumentError, clock, cloud_api::CloudApiClient, response_memory};
+use cloud::cloud_api::CloudApiClient;
 use deltas::DeltaTotals;
 use engine::{
     batch::MemoryBudget,
@@ -38,6 +38,7 @@ use futures::{StreamExt, stream};
 use project::MonitoredProject;
 use protos::prometheus::exposition::Exposition;
 use series::MetricsByType;
+use support::{ArgumentError, clock, response_memory};
 
 use super::MetricsSource;
 
@@ -170,7 +171,7 @@ impl MetricsSource for GcpSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -27,15 +27,15 @@
 use std::{fs, time::Duration};
 
 use collectors::github::{GitHub, GitHubApp, GitHubOptions};
-use common::{
-    ArgumentError, ArgumentWarning,
-    blocks::http_client::{Authorization, HttpClientArguments},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::{Authorization, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{

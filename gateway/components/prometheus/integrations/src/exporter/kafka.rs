@@ -25,11 +25,6 @@
 use std::time::Duration;
 
 use collectors::kafka::{KafkaCollector, KafkaOptions, Matches};
-use common::{
-    ArgumentError,
-    blocks::http_client::TlsConfig,
-    kafka::{check_brokers, tls_provider, with_password},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::search,
@@ -38,6 +33,11 @@ use engine::{
 use kafka::ClusterSettings;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
+use support::{
+    ArgumentError,
+    blocks::http_client::TlsConfig,
+    kafka::{check_brokers, tls_provider, with_password},
+};
 use syntax::Secret;
 
 use super::MetricsSource;
@@ -313,7 +313,7 @@ impl MetricsSource for KafkaSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

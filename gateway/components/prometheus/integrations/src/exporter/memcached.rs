@@ -23,13 +23,13 @@
 use std::time::Duration;
 
 use collectors::memcached::MemcachedCollector;
-use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, blocks::http_client::TlsConfig};
 
 use super::{MetricsSource, dial::dialer};
 

@@ -34,12 +34,12 @@
 use std::time::Duration;
 
 use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions};
-use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use syntax::Secret;
 
 use super::{MetricsSource, dial::dialer};

@@ -45,12 +45,12 @@
 use std::time::Duration;
 
 use collectors::mssql::{DataSource, EncryptionMode, QuerySet, SqlServer, SqlServerOptions};
-use common::{ArgumentError, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, blocks::http_client::TlsConfig};
 use syntax::{OptionalSecret, Secret};
 
 use super::{MetricsSource, dial::dialer};

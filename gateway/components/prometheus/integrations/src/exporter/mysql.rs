@@ -32,12 +32,12 @@
 use std::{collections::BTreeSet, env};
 
 use collectors::mysql::{DataSource, MysqlCollector, MysqlOptions, collectors, default_collectors};
-use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
 use super::MetricsSource;
@@ -317,7 +317,7 @@ impl MetricsSource for MysqlSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

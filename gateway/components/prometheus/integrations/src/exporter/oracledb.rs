@@ -63,12 +63,12 @@ use std::{
 use collectors::oracledb::{
     DataSource, DatabaseConfig, LoginCredentials, OracleCollector, OracleOptions, SourceError,
 };
-use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
 use super::MetricsSource;
@@ -279,7 +279,7 @@ mod tests {
     const BLOCK: &str = "database {\nname = \"a\"\nconnection_string = \"oracle://me:x@db/s\"\n}\n";
 
     fn arguments(text: &str) -> Result<Arguments, String> {
-        common::testing::decode(text)
+        support::testing::decode(text)
     }
 
     #[test]

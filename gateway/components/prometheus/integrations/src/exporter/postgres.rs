@@ -42,12 +42,12 @@ use collectors::postgres::{
     DataSource, PostgresCollector, PostgresOptions, StatStatementsOptions, collector,
     default_collectors,
 };
-use common::{ArgumentError, ArgumentWarning};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
 use super::MetricsSource;
@@ -284,7 +284,7 @@ impl MetricsSource for PostgresSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

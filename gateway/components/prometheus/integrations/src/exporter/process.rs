@@ -35,17 +35,15 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use collectors::processes::{
     Name, ProcessAttributes, ProcessCollector, ProcessMatcher, ProcessOptions,
 };
-use common::{
-    ArgumentError, ArgumentWarning,
-    template::{Template, TemplateError, TemplateValue},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
     telemetry::ScrapeQuery,
 };
+use gocompat::template::{Template, TemplateError, TemplateValue};
 use jiff::{Timestamp, tz::TimeZone};
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning};
 
 use super::MetricsSource;
 
@@ -227,7 +225,7 @@ impl MetricsSource for ProcessSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

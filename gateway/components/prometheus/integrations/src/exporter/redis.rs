@@ -27,12 +27,12 @@ use std::{fs, time::Duration};
 use collectors::redis::{
     KeyListError, KeyPattern, PasswordSource, RedisAddress, RedisCollector, RedisOptions, account,
 };
-use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use syntax::Secret;
 
 use super::{MetricsSource, dial::dialer, pair};
@@ -309,7 +309,7 @@ impl MetricsSource for RedisSource {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

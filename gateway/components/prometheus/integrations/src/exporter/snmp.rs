@@ -49,7 +49,6 @@ use collectors::{
     BoxError,
     snmp::{ScrapeRequest, ScrapeSettings, SnmpCollector, SnmpConfig},
 };
-use common::{ArgumentError, ArgumentWarning};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
@@ -58,6 +57,7 @@ use engine::{
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
 
 use super::MetricsSource;
@@ -429,7 +429,7 @@ impl TargetBlock {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

@@ -31,16 +31,16 @@
 use std::time::Duration;
 
 use collectors::squid::SquidCollector;
-use common::{
-    ArgumentError,
-    blocks::http_client::{BasicAuth, HttpClientArguments},
-};
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::listener::has_port,
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClientArguments},
+};
 use syntax::Secret;
 
 use super::{MetricsSource, web::web};

@@ -20,12 +20,12 @@
 use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
-use common::ArgumentError;
 use engine::{
     graph::{self, ComponentContext, ComponentError},
     telemetry::MetricsEndpoint,
 };
 use protos::prometheus::exposition::{Format, Options, Parser};
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
 use super::Exports;

@@ -28,10 +28,6 @@ mod receive;
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use collectors::statsd::{MetricMapper, StatsdAggregator, TagFormats};
-use common::{
-    ArgumentError,
-    watch::{ChangeDetector, PathWatcher},
-};
 use engine::{
     batch::Tenant,
     graph::{ComponentContext, ComponentError},
@@ -39,6 +35,10 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use support::{
+    ArgumentError,
+    watch::{ChangeDetector, PathWatcher},
+};
 
 use super::MetricsSource;
 

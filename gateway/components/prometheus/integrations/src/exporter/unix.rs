@@ -26,7 +26,6 @@ use collectors::unix::{
     HostPaths, NameFilter, NtpOptions, PerfOptions, SupervisorClient, UnixCollector, UnixOptions,
     collectors, default_collectors,
 };
-use common::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use engine::{
     graph::{ComponentContext, ComponentError},
     relabel,
@@ -34,6 +33,7 @@ use engine::{
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
+use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 
 use super::{MetricsSource, dial::dialer};
 
@@ -766,7 +766,7 @@ mod tests {
     use super::*;
 
     fn collectors_and_warnings(text: &str) -> (Vec<&'static str>, Vec<ArgumentWarning>) {
-        let arguments: Arguments = common::testing::decode(text).unwrap();
+        let arguments: Arguments = support::testing::decode(text).unwrap();
         let options = arguments.options(&mut Vec::new()).unwrap();
         (Vec::from_iter(options.collectors), arguments.warnings())
     }

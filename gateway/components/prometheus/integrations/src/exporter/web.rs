@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use collectors::web::HttpTransport;
-use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use engine::graph::ComponentError;
 use http::{Request, Uri};
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 /// Creates a client for the server at `url`. Each request has the timeout `limit` and a maximum
 /// response size of `bytes_max`.

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    blocks::rule::RuleBlock,
-    kubernetes::{SelectorBlock, ServerArguments},
-    sharding::ClusteringBlock,
-};
+use kubernetes::{SelectorBlock, ServerArguments};
+use prometheus_pipeline::{MetricsReceiver, scrape};
+use support::{ArgumentError, blocks::rule::RuleBlock, sharding::ClusteringBlock};
 
 use super::classes::{self, ScrapeClass};
-use crate::{MetricsReceiver, scrape};
 
 /// Selects the Prometheus Operator resources to use, and sets scrape defaults.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

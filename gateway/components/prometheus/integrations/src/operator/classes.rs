@@ -1,6 +1,6 @@
 //! Scrape classes: shared settings that an administrator defines and resources select by name.
 
-use common::{
+use support::{
     ArgumentError,
     blocks::{
         http_client::{Authorization, HttpClientArguments, TlsConfig},

@@ -8,14 +8,6 @@ use std::{
     sync::Arc,
 };
 
-use common::kubernetes::{
-    ApiServerConnection,
-    pod::CachedPod,
-    watch::{
-        self, Cacheable, StatusListener, WatchEventCounters, WatchFactory, WatchSelector,
-        WatchStatus, WatchedObjects,
-    },
-};
 use discovery::kubernetes::{ClusterObjects, DiscoveryRole};
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -26,6 +18,14 @@ use k8s_openapi::{
     },
 };
 use kube::Resource;
+use kubernetes::{
+    ApiServerConnection,
+    pod::CachedPod,
+    watch::{
+        self, Cacheable, StatusListener, WatchEventCounters, WatchFactory, WatchSelector,
+        WatchStatus, WatchedObjects,
+    },
+};
 use tokio::task::JoinSet;
 
 use super::job::ObjectSelector;

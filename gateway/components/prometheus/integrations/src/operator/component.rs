@@ -7,23 +7,24 @@ use std::{
     time::Duration,
 };
 
-use common::{
+use engine::{
+    cluster::RingKey,
+    graph::{self, ComponentContext, ComponentError, Health},
+    relabel::RelabelRules,
+};
+use kubernetes::{
+    ApiServerConnection, RejectionReporter,
+    references::ReferenceCache,
+    watch::{WatchSelector, WatchStatus},
+};
+use prometheus_pipeline::scrape::{JobContext, ReloadState};
+use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
-    kubernetes::{
-        ApiServerConnection, RejectionReporter,
-        references::ReferenceCache,
-        watch::{WatchSelector, WatchStatus},
-    },
     scrape::{
         schedule::{self, Plan},
         status::TargetStatuses,
     },
     sharding::{HandoffInbox, LocalShard},
-};
-use engine::{
-    cluster::RingKey,
-    graph::{self, ComponentContext, ComponentError, Health},
-    relabel::RelabelRules,
 };
 use syntax::Object;
 use tokio::{
@@ -40,7 +41,6 @@ use super::{
     monitor::{MonitorKind, MonitorResource},
     plan::{ScraperCache, find, is_same},
 };
-use crate::scrape::{JobContext, ReloadState};
 
 /// Minimum and maximum delay between target updates. The delay scales with the duration of the last
 /// update.

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use common::{
-    blocks::http_client::{Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig},
-    kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey},
-};
 use engine::graph::ComponentError;
+use kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey};
 use serde::Deserialize;
+use support::blocks::http_client::{
+    Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig,
+};
 use syntax::Secret;
 
 /// HTTP settings of an endpoint, a prober or a service discovery configuration.

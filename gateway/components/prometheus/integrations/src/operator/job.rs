@@ -2,17 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::{
-    duration,
-    kubernetes::{RelabelConfig, references::ReferenceResolver},
-};
 use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::Target,
     graph::{ComponentError, ErrorContext},
     relabel::RelabelRules,
 };
+use kubernetes::{RelabelConfig, references::ReferenceResolver};
+use prometheus_pipeline::scrape::{self, ScrapeProtocol};
 use serde::Deserialize;
+use support::duration;
 use syntax::{FromValue, Value};
 
 use super::{
@@ -24,7 +23,6 @@ use super::{
     rules::RuleList,
     selection::LabelSelection,
 };
-use crate::scrape::{self, ScrapeProtocol};
 
 /// A set of targets with common discovery and scrape settings.
 #[derive(Clone, Debug, PartialEq)]

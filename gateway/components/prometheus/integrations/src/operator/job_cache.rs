@@ -7,15 +7,13 @@ use std::{
     time::SystemTime,
 };
 
-use common::{
-    kubernetes::{
-        RejectedResource,
-        labels::{name, namespace},
-        references::{ObjectReference, ReferenceCache, ReferenceResolver, ReferenceState},
-        watch::Objects,
-    },
-    scrape::status::moment,
+use kubernetes::{
+    RejectedResource,
+    labels::{name, namespace},
+    references::{ObjectReference, ReferenceCache, ReferenceResolver, ReferenceState},
+    watch::Objects,
 };
+use support::scrape::status::moment;
 use syntax::{Object, Value};
 
 use super::{

@@ -2,13 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use common::{
-    kubernetes::watch::{WatchEventCounters, WatchStatus},
-    response_memory,
-};
+use ::kubernetes::watch::{WatchEventCounters, WatchStatus};
 use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
 use engine::{batch::MemoryBudget, discovery::Target};
 use prometheus_client::metrics::counter::Counter;
+use support::response_memory;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

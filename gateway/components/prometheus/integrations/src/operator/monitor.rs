@@ -2,10 +2,10 @@
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
-pub(super) use common::kubernetes::spec::read;
 use engine::graph::ComponentError;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
+pub(super) use kubernetes::spec::read;
 use serde::Deserialize;
 
 use super::{

@@ -5,24 +5,24 @@ use std::{
     sync::Arc,
 };
 
-use common::{
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    duration,
-    scrape::{schedule::Plan, target::ResolvedTarget},
-};
 use discovery::kubernetes::ClusterObjects;
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelScratch,
 };
+use prometheus_pipeline::scrape::{JobContext, ReloadState, resolve_one};
 use protos::prometheus::LabelSet;
+use support::{
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    duration,
+    scrape::{schedule::Plan, target::ResolvedTarget},
+};
 
 use super::{
     job::{JobTargets, ObjectSelector, ScrapeJob},
     lists::DiscoveryTasks,
 };
-use crate::scrape::{JobContext, ReloadState, resolve_one};
 
 /// Substrings that identify meta labels made from Kubernetes labels and annotations.
 const MARKS: [&str; 4] = [

@@ -16,13 +16,13 @@
 //! }
 //! ```
 
-use common::kubernetes::RelabelConfig;
 use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::sanitize,
     graph::{ComponentError, ErrorContext},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kubernetes::RelabelConfig;
 use serde::Deserialize;
 
 use super::{

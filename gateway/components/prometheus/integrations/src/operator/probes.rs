@@ -19,10 +19,10 @@
 
 use std::collections::BTreeMap;
 
-use common::kubernetes::RelabelConfig;
 use discovery::kubernetes::DiscoveryRole;
 use engine::{graph::ComponentError, relabel::RuleSettings};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kubernetes::RelabelConfig;
 use serde::Deserialize;
 
 use super::{

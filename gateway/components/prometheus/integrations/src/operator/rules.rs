@@ -1,8 +1,9 @@
 //! Builds the ordered list of relabel rules for a job.
 
-use common::{blocks::rule::RuleBlock, kubernetes::RelabelConfig};
 use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::{RelabelAction, RelabelRule, RelabelRules, RuleSettings};
+use kubernetes::RelabelConfig;
+use support::blocks::rule::RuleBlock;
 
 use super::monitor::PortReference;
 

@@ -24,9 +24,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::kubernetes::RelabelConfig;
 use discovery::{file, http};
 use engine::graph::ComponentError;
+use kubernetes::RelabelConfig;
 use serde::Deserialize;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Converts `kubernetesSDConfigs` to discovery arguments.
 
-use common::kubernetes::ServerArguments;
+use ::kubernetes::ServerArguments;
 use discovery::kubernetes::{self, DiscoveryRole, SelectorArguments};
 use engine::graph::ComponentError;
 use serde::Deserialize;

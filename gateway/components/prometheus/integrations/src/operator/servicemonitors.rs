@@ -17,14 +17,15 @@
 //! }
 //! ```
 
-use common::{ArgumentError, kubernetes::RelabelConfig};
 use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::sanitize,
     graph::{ComponentError, ErrorContext},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kubernetes::RelabelConfig;
 use serde::Deserialize;
+use support::ArgumentError;
 
 use super::{
     arguments,

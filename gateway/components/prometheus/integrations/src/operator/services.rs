@@ -3,10 +3,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{ArgumentError, kubernetes::references::KeySelector};
 use discovery::{aws::AwsAccount, consul, dns, ec2, lightsail};
 use engine::graph::ComponentError;
+use kubernetes::references::KeySelector;
 use serde::Deserialize;
+use support::ArgumentError;
 
 use super::{
     http::HttpClientFields,

@@ -22,20 +22,24 @@ mod jobs;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    kubernetes::watch::WatchStatus,
-    scrape::{
-        schedule::{self, Plan},
-        status::TargetStatuses,
-    },
-};
 use engine::{
     graph::{self, ComponentContext, ComponentError, Health},
     relabel::RelabelRules,
 };
 use http::Uri;
+use kubernetes::watch::WatchStatus;
+use prometheus_pipeline::{
+    MetricsReceiver,
+    scrape::{self, JobContext, ReloadState},
+};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    scrape::{
+        schedule::{self, Plan},
+        status::TargetStatuses,
+    },
+};
 use syntax::Object;
 use tokio::{
     sync::watch,
@@ -48,10 +52,6 @@ use super::{
     component::Exports,
     lists::DiscoveryTasks,
     plan::{ScraperCache, is_same},
-};
-use crate::{
-    MetricsReceiver,
-    scrape::{self, JobContext, ReloadState},
 };
 
 /// Time between attempts to read the first jobs. The allocator often starts with the collectors.

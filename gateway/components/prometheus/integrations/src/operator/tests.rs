@@ -2,17 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    kubernetes::references::{ObjectReference, ReferenceError, ReferenceResolver, ReferenceState},
-    testing::decode,
-};
 use discovery::kubernetes::DiscoveryRole;
 use engine::{
     discovery::Target,
     relabel::{RelabelAction, RelabelRules, RelabelScratch, RuleSettings},
 };
+use kubernetes::references::{ObjectReference, ReferenceError, ReferenceResolver, ReferenceState};
+use prometheus_pipeline::scrape::{self, ScrapeProtocol};
 use protos::prometheus::LabelSet;
 use serde_json::{Value as Json, json};
+use support::testing::decode;
 use syntax::Secret;
 
 use super::{
@@ -26,7 +25,6 @@ use super::{
     scrapeconfigs::ScrapeConfig,
     servicemonitors::ServiceMonitor,
 };
-use crate::scrape::{self, ScrapeProtocol};
 
 /// A component-level rule, and the rules that each job then starts with.
 const RULE: &str = "rule {\n target_label = \"__meta_foo\"\n replacement = \"bar\"\n}";

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use aggregate::{Aggregation, Grouping, Rule, RuleSet, Timing};
-use common::{ArgumentError, sharding::ClusteringBlock};
 use engine::graph::{ComponentError, ErrorContext};
 use protos::prometheus::NAME;
+use support::{ArgumentError, sharding::ClusteringBlock};
 
 use super::selector::parse_selector;
 use crate::MetricsReceiver;

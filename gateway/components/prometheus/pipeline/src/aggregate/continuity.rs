@@ -7,8 +7,8 @@ use std::{
 };
 
 use aggregate::RuleId;
-use common::clock;
 use engine::graph::ComponentContext;
+use support::clock;
 use wal::PersistentCounter;
 
 /// No member is declared dead sooner than this.

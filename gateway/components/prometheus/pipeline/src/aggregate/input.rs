@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::clock;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, Payload,
@@ -14,6 +13,7 @@ use engine::{
     graph::ComponentContext,
 };
 use protos::prometheus::{Written, series};
+use support::clock;
 
 pub(super) struct EntryQueues {
     pub(super) backlog: InputBacklog,

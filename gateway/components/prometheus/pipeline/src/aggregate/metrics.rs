@@ -1,8 +1,8 @@
 //! The component's own metrics. The ledger has the outcomes of its samples.
 
-use common::component_metrics::{counter, gauge};
 use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+use support::component_metrics::{counter, gauge};
 
 pub(super) struct AggregateMetrics {
     pub(super) input_series: Gauge,

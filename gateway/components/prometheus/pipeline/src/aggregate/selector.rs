@@ -1,9 +1,9 @@
 //! Parses PromQL series selectors, with the tokenizer that LogQL selectors use.
 
 use aggregate::LabelMatcher;
-use common::labels::LabelTokenizer;
 use engine::graph::ComponentError;
 use protos::prometheus::NAME;
+use support::labels::LabelTokenizer;
 
 pub(super) fn parse_selector(selector: &str) -> Result<Vec<LabelMatcher>, ComponentError> {
     let mut tokens = LabelTokenizer::new(selector);

@@ -7,7 +7,6 @@ use std::{
 };
 
 use aggregate::{Clock, Flush, GroupKey, GroupTable};
-use common::clock;
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Payload, PrometheusPayload,
@@ -17,6 +16,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
 };
 use protos::prometheus::Written;
+use support::clock;
 use tokio::{
     sync::{Mutex as AsyncMutex, OwnedMappedMutexGuard, OwnedMutexGuard},
     task::yield_now,

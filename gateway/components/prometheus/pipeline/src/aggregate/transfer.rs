@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use aggregate::GroupKey;
-use common::clock;
 use engine::{
     batch::{Refusal, Tenant},
     cluster::{KeyedState, StateChunk, StateExport, TransferError},
     graph::ComponentError,
 };
 use futures::{StreamExt, future::BoxFuture, stream};
+use support::clock;
 
 use super::{Aggregator, journal, placement::ring_key};
 

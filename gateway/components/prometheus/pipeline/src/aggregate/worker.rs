@@ -9,13 +9,13 @@ use std::{
 };
 
 use aggregate::{Arrival, SampleCounts, partition};
-use common::clock;
 use engine::{
     batch::{QueueKey, Refusal},
     delivery::body_of,
     graph::ComponentError,
     ledger::AGGREGATED,
 };
+use support::clock;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep_until},

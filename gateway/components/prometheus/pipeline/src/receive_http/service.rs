@@ -1,10 +1,6 @@
 //! Handles remote write requests.
 
 use bytes::Bytes;
-use common::{
-    blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
-    sharding::ShardRouter,
-};
 use engine::{
     batch::{Batch, BatchContext, Codec, Payload, PrometheusPayload, Refusal},
     graph::ComponentContext,
@@ -24,6 +20,10 @@ use prometheus_client::metrics::counter::Counter;
 use protos::{
     Budget,
     prometheus::{Accepted, Version, Written, accept, resolved_size, up_to, without_metadata},
+};
+use support::{
+    blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
+    sharding::ShardRouter,
 };
 
 use super::{super::AHEAD_MILLISECONDS, Arguments};

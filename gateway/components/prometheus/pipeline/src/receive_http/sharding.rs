@@ -1,7 +1,6 @@
 //! Shards remote write requests by series.
 
 use bytes::Bytes;
-use common::sharding::ShardFormat;
 use engine::{
     batch::{Payload, PrometheusPayload, Refusal, Signal},
     cluster::{Ring, RingKey, Workload},
@@ -11,6 +10,7 @@ use protos::{
     Budget,
     prometheus::{self, Labels, Version, Written, check_write},
 };
+use support::sharding::ShardFormat;
 
 /// Assigns each series to one node, which then delivers all of its samples in order.
 pub(super) struct SeriesShards;

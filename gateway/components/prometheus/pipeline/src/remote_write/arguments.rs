@@ -2,7 +2,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
+use cloud::sigv4::Sigv4;
+use engine::{
+    batch::MergeSettings,
+    delivery::{CatchUp, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy},
+    graph::ComponentError,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use support::{
     ArgumentError, ArgumentWarning,
     blocks::{
         http_client::{HttpClientArguments, url},
@@ -11,14 +18,7 @@ use common::{
         rule::RuleBlock,
         user,
     },
-    sigv4::Sigv4,
 };
-use engine::{
-    batch::MergeSettings,
-    delivery::{CatchUp, OnFull, QueueBudget, QueueSettings, QueueSize, RetryPolicy},
-    graph::ComponentError,
-};
-use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::OptionalSecret;
 
 use super::{
@@ -453,7 +453,7 @@ impl WalBlock {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::{decode, warnings};
+    use support::testing::{decode, warnings};
 
     use super::*;
 

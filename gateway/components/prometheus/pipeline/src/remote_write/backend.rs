@@ -7,10 +7,6 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use common::blocks::{
-    http_client::{HttpClient, RequestError},
-    push_endpoint::{no_response, retry_attempt},
-};
 use engine::{
     batch::{Codec, CodecError, OtlpFrame, SeriesIndex, Tenant, offload},
     boxed,
@@ -29,6 +25,10 @@ use engine::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
 use protos::prometheus::{Parts, SeriesWriter, Translator, Version, Written, metadata, series};
+use support::blocks::{
+    http_client::{HttpClient, RequestError},
+    push_endpoint::{no_response, retry_attempt},
+};
 use tokio::time::{Instant, timeout};
 
 use super::{

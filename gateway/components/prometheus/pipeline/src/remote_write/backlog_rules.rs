@@ -5,13 +5,13 @@
 //! rule runs twice, because rules are not idempotent.
 
 use bytes::Bytes;
-use common::blocks::rule::RuleBlock;
 use engine::{
     batch::RequestMetadata,
     graph::{ComponentError, ErrorContext},
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
+use support::blocks::rule::RuleBlock;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The record metadata that lists the hashes of the applied rules. Records of earlier versions lack

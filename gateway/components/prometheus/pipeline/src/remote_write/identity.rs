@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use common::{azure, google, sigv4::Sigv4Signer};
+use cloud::{azure, google, sigv4::Sigv4Signer};
 use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::Secret;
@@ -290,7 +290,7 @@ mod tests {
 
     #[tokio::test]
     async fn signature_covers_configured_amazon_headers() {
-        let block = common::testing::decode(
+        let block = support::testing::decode(
             r#"access_key = "key"
             secret_key = "secret"
             region = "us-east-1""#,

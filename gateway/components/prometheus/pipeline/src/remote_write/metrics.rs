@@ -5,7 +5,6 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use common::component_metrics::{self, ComponentLabels};
 use engine::{
     delivery::classify::rejections::DEDUPLICATED, graph::ComponentContext,
     telemetry::MetricsRegistry,
@@ -15,6 +14,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
 };
 use protos::prometheus::Written;
+use support::component_metrics::{self, ComponentLabels};
 
 use super::{active::ActiveSeries, outgoing::DroppedSamples};
 

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use common::{blocks::rule, clock};
 use engine::{
     batch::{Codec, PrometheusPayload, SeriesIndex, copy_cost},
     delivery::HaLabels,
@@ -24,6 +23,7 @@ use protos::{
     },
     write,
 };
+use support::{blocks::rule, clock};
 use tokio::time::Instant;
 
 use super::{

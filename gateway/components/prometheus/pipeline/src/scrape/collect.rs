@@ -62,7 +62,7 @@ pub(super) struct CollectorSettings {
 
 /// Processes the successive scrapes of one target.
 #[derive(Debug)]
-pub(crate) struct ScrapeCollector {
+pub struct ScrapeCollector {
     settings: CollectorSettings,
     cache: SeriesCache,
     writer: SeriesWriter,

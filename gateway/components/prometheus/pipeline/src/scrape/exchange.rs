@@ -3,7 +3,6 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use common::{blocks::http_client::HttpClient, scrape::target::ResolvedTarget};
 use engine::{
     batch::MemoryBudget,
     telemetry::{MetricsEndpoints, TIMEOUT_HEADER},
@@ -12,6 +11,7 @@ use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use protos::prometheus::exposition::{Format, Options, Parser};
+use support::{blocks::http_client::HttpClient, scrape::target::ResolvedTarget};
 
 use super::{
     collect::ScrapeCollector,

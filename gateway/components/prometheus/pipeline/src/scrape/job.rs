@@ -2,7 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
+use engine::{
+    batch::{Batch, BatchContext, BatchRouting, Origin, Payload, PrometheusPayload, Tenant},
+    cluster::PeerRequest,
+    graph::{ComponentContext, ComponentError},
+    relabel::RelabelRules,
+};
+use http::{HeaderMap, HeaderValue, header};
+use protos::prometheus::{Written, exposition::Options};
+use support::{
     blocks::http_client::HttpClient,
     clock,
     scrape::{
@@ -12,14 +20,6 @@ use common::{
     },
     sharding::Handoffs,
 };
-use engine::{
-    batch::{Batch, BatchContext, BatchRouting, Origin, Payload, PrometheusPayload, Tenant},
-    cluster::PeerRequest,
-    graph::{ComponentContext, ComponentError},
-    relabel::RelabelRules,
-};
-use http::{HeaderMap, HeaderValue, header};
-use protos::prometheus::{Written, exposition::Options};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -39,19 +39,19 @@ use crate::fanout;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Per-target collectors, which survive a reload of the component.
-pub(crate) type Pool = schedule::ScrapePool<ScrapeCollector>;
+pub type Pool = schedule::ScrapePool<ScrapeCollector>;
 
 /// State that survives a reload of the component.
 #[derive(Debug, Default)]
-pub(crate) struct ReloadState {
-    pub(crate) pool: Arc<Pool>,
+pub struct ReloadState {
+    pub pool: Arc<Pool>,
     /// Series state handed off by other nodes.
-    pub(crate) letters: Arc<Handoffs>,
+    pub letters: Arc<Handoffs>,
 }
 
 /// State shared by the scrape loops of a job.
 #[derive(Debug)]
-pub(crate) struct JobContext {
+pub struct JobContext {
     exchange: ScrapeClient,
     settings: CollectorSettings,
     extra: bool,
@@ -67,7 +67,7 @@ pub(crate) struct JobContext {
 
 impl JobContext {
     /// Creates a job. `rules` relabel the scraped series.
-    pub(crate) fn new(
+    pub fn new(
         arguments: &Arguments,
         client: HttpClient,
         rules: RelabelRules,
@@ -131,7 +131,7 @@ impl JobContext {
     }
 
     /// Marks the job as exceeding its target limit.
-    pub(crate) fn with_too_many(self) -> Self {
+    pub fn with_too_many(self) -> Self {
         self.meters.exceed_targets();
         Self {
             is_over: true,

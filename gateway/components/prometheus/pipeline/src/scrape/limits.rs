@@ -9,7 +9,7 @@ const SHOWN_BYTES: usize = 50;
 
 /// Validation scheme for metric and label names.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NameValidation {
+pub enum NameValidation {
     /// ASCII letters, digits and underscores, and colons in metric names.
     #[keyword("legacy")]
     Legacy,

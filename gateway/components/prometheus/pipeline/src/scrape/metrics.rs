@@ -1,8 +1,8 @@
 //! The scrape component's own metrics, named as in Prometheus.
 
-use common::component_metrics;
 use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+use support::component_metrics;
 
 use super::{
     collect::ScrapeCounts,

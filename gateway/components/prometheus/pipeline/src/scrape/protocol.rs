@@ -14,7 +14,7 @@ pub(super) enum HeaderError {
 
 /// An exposition format, as named in `scrape_protocols`.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ScrapeProtocol {
+pub enum ScrapeProtocol {
     /// OpenMetrics 0.0.1.
     #[keyword("OpenMetricsText0.0.1")]
     OpenMetrics0,

@@ -7,13 +7,13 @@
 //! lookback.
 
 use bytes::Bytes;
-use common::sharding::{Handoffs, peer_request};
 use engine::{
     batch::{Codec, offload},
     cluster::PeerRequest,
 };
 use prost::Message;
 use protos::Signal;
+use support::sharding::{Handoffs, peer_request};
 
 /// Maximum total label size of a handoff, about 100,000 series. Larger targets are not handed off.
 const BYTES_MAX: usize = 16 << 20;
@@ -70,8 +70,8 @@ pub(super) async fn receive(letters: &Handoffs, target: u64) -> Vec<ActiveSeries
 mod tests {
     use std::sync::Arc;
 
-    use common::sharding::HandoffInbox;
     use engine::cluster::PeerHandler;
+    use support::sharding::HandoffInbox;
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
+use engine::{discovery::Target, graph::ComponentError};
+use support::{
     duration,
     scrape::target::{ResolvedTarget, address, given, owned, query, sort, url},
 };
-use engine::{discovery::Target, graph::ComponentError};
 
 use super::Arguments;
 
@@ -46,7 +46,7 @@ pub(super) fn resolve(
 ///
 /// # Errors
 /// Fails if the target's labels are invalid.
-pub(crate) fn one(
+pub fn one(
     arguments: &Arguments,
     job: Option<&str>,
     target: &Target,

@@ -160,7 +160,7 @@ impl HttpClient {
 
     /// Like [`HttpClient::deliver`], but a GET request follows every kind of redirect.
     #[boxed]
-    pub(crate) async fn call_api(
+    pub async fn call_api(
         &self,
         request: Request<Bytes>,
         private: &HeaderMap,

@@ -6,11 +6,8 @@ use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 use syntax::{format_duration, parse_duration};
 
 use super::{Args, CallResult, FunctionEntry, text};
-use crate::{
-    clock,
-    template::{TemplateError, value::TemplateValue},
-    time::TimeLayout,
-};
+use crate::template::{TemplateError, value::TemplateValue};
+use crate::{template::clock, time::TimeLayout};
 
 /// Converts a value to a time, falling back to the current time.
 fn time(value: &TemplateValue) -> Zoned {

@@ -1,14 +1,12 @@
 //! Arithmetic functions.
 
 use rand::Rng;
+use uuid::Uuid;
 
 use super::{ANY, Args, CallResult, FunctionEntry, text};
-use crate::{
-    template::{
-        semver::{SemanticVersion, satisfies},
-        value::TemplateValue,
-    },
-    uuid::uuid,
+use crate::template::{
+    semver::{SemanticVersion, satisfies},
+    value::TemplateValue,
 };
 
 /// Folds integers, wrapping on overflow as Go does.
@@ -166,5 +164,5 @@ pub(super) const TABLE: &[FunctionEntry] = &[
         let version = SemanticVersion::new(args[1].text()?)?;
         satisfies(args[0].text()?, &version).map(TemplateValue::Bool)
     }),
-    ("uuidv4", 0, 0, |_| text(uuid())),
+    ("uuidv4", 0, 0, |_| text(Uuid::new_v4().to_string())),
 ];

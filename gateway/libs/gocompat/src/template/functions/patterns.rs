@@ -2,11 +2,11 @@
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc};
 
-use engine::relabel::search;
 use regex::{NoExpand, Regex};
 use syntax::pattern::quote;
 
 use super::{Args, CallResult, FunctionEntry, letters, text};
+use crate::regexp::search;
 use crate::template::TemplateError;
 use crate::template::value::TemplateValue;
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use otelcol_shared::text::{hex, time, typed};
 use protos::{
     Signal,
     otlp::{
@@ -13,10 +14,7 @@ use protos::{
     },
 };
 
-use super::{
-    metrics::metric,
-    text::{hex, time, typed},
-};
+use super::metrics::metric;
 
 /// Formats a request.
 pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {

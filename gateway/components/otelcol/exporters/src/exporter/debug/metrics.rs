@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use otelcol_shared::text::{hex, time};
 use protos::otlp::{
     common::v1::KeyValue,
     metrics::v1::{
@@ -11,10 +12,7 @@ use protos::otlp::{
     },
 };
 
-use super::{
-    detailed::{attributes, line, nested, word},
-    text::{hex, time},
-};
+use super::detailed::{attributes, line, nested, word};
 
 /// Writes a metric and its data points.
 pub(super) fn metric(text: &mut String, metric: &Metric) {

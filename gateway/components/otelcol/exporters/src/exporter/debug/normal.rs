@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use otelcol_shared::text::{hex, pairs, plain};
 use protos::{
     Signal,
     otlp::{
@@ -11,8 +12,6 @@ use protos::{
         resource::v1::Resource,
     },
 };
-
-use super::text::{hex, pairs, plain};
 
 /// Formats a request.
 pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {

@@ -99,7 +99,7 @@ mod tests {
 
     /// Rotates on each of these days, and returns the names of the files that remain.
     fn remaining(block: &str, days: &[i64]) -> Vec<String> {
-        let rotation: RotationBlock = common::testing::decode(block).unwrap();
+        let rotation: RotationBlock = support::testing::decode(block).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.json");
         fs::write(path.with_file_name("a-other.json"), "").unwrap();

@@ -248,7 +248,7 @@ mod tests {
     fn writers_that_share_a_file_rotate_it_at_the_limit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("new/a");
-        let rotation = || common::testing::decode("max_megabytes = 1").ok();
+        let rotation = || support::testing::decode("max_megabytes = 1").ok();
         let mut writers = [(); 2].map(|()| FileWriter::new(FileFraming::LengthPrefix, rotation()));
         for turn in 0..5 {
             writers[turn % 2].append(&path, &vec![1; 399_996]).unwrap();

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, net::Ipv6Addr, time::Duration};
 
-use common::{ArgumentError, kubernetes::ClusterService};
 use engine::{discovery::join_host_port, graph::ComponentError};
+use kubernetes::ClusterService;
+use support::ArgumentError;
 use tokio::{
     net::lookup_host,
     time::{sleep, timeout},

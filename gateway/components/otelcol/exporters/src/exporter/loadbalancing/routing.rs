@@ -1,6 +1,7 @@
 //! Routing keys, computed as in the Collector where possible.
 
 use bytes::Bytes;
+use otelcol_shared::sharding;
 use protos::{
     AttributeValue, LogRecord, Metric, Resource, Signal, Span, SplitGranularity, SplitPart,
     resources,
@@ -8,7 +9,6 @@ use protos::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::placement::BackendRing;
-use crate::sharding;
 
 /// What to route by.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,10 +9,11 @@ mod tests;
 
 use std::{fmt::Write, rc::Rc, sync::Arc};
 
-use common::go_json;
 use data_encoding::{BASE64, HEXLOWER};
 use engine::batch::{Labels, LokiEntry, Refusal, WorkingMemory};
+use gocompat::go_json;
 use hashbrown::{HashMap, HashSet};
+use otelcol_shared::decoded::with_item;
 use protos::{
     Fields, MemoryMeter, RequestPart, Value,
     otlp::{
@@ -25,7 +26,6 @@ use super::{
     ATTRIBUTES, COPIES, HINTS, LineFields, add_level, is_set, labels, line_format, loki_entry,
     sanitized,
 };
-use crate::decoded::with_item;
 
 /// Limits the buffers, which are not charged to the memory budget.
 const RECORD_BYTES_MAX: usize = 32 << 10;

@@ -1,6 +1,6 @@
 //! Index names with attributes and a time in them.
 
-use common::ArgumentError;
+use support::ArgumentError;
 
 use crate::{
     bulk::{check_index, index_part, routing_attribute},

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::ArgumentError;
 use engine::batch::{Refusal, Tenant, WorkingMemory};
 use prost::Message;
 use protos::{
@@ -11,6 +10,7 @@ use protos::{
     prometheus::{from_otlp::native_histogram, messages::client},
     resources,
 };
+use support::ArgumentError;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::{

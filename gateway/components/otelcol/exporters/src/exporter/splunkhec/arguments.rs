@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use otelcol::exporter::otlphttp::HttpClientBlock;
 use syntax::Secret;
 
-use crate::queued::DeliveryBlocks;
+use crate::{exporter::otlphttp::HttpClientBlock, queued::DeliveryBlocks};
 
 /// Arguments of `otelcol.exporter.splunkhec`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use common::blocks::user;
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
     graph::ComponentError,
@@ -14,6 +13,7 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Uri};
 use serde::Deserialize;
 use serde_json::json;
+use support::blocks::user;
 use tokio::time::{sleep, timeout};
 use url::Url;
 use uuid::Uuid;

@@ -2,8 +2,8 @@
 
 use axum::{Router, extract::Request, routing::any};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use common::testing::decode;
 use http_body_util::BodyExt;
+use support::testing::decode;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The current values of the Collector's metrics, for a scrape or for an OTLP request.
 
-use common::clock;
 use engine::batch::OtlpPayload;
+use otelcol_shared::string_value::string_attribute;
 use protos::{
     Signal,
     otlp::{
@@ -14,8 +14,7 @@ use protos::{
     },
     prometheus::{MetricKind, exposition::Exposition},
 };
-
-use crate::string_value::string_attribute;
+use support::clock;
 
 pub(super) struct InternalSample<'a> {
     pub(super) name: String,

@@ -4,21 +4,21 @@ use std::{collections::HashMap, future::pending, sync::Mutex, time::Duration};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use common::blocks::{
-    http_client::{HttpClient, HttpClientArguments, url},
-    polled_url::polls,
-};
 use engine::{
     batch::{Codec, RequestMetadata},
     graph::{ComponentError, ErrorContext},
     net::grpc_client::CallError,
 };
 use http::{HeaderMap, StatusCode, Uri, uri::PathAndQuery};
+use otelcol_exporters::exporter::otlp::{GrpcBackend, GrpcClientBlock};
 use prost::Message;
+use support::blocks::{
+    http_client::{HttpClient, HttpClientArguments, url},
+    polled_url::polls,
+};
 use tokio::time::Instant;
 
 use super::strategy::{SamplingStrategy, StrategyDocument};
-use crate::exporter::otlp::{GrpcBackend, GrpcClientBlock};
 
 /// The gRPC method that returns a service's strategy.
 pub(super) const METHOD: &str = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";

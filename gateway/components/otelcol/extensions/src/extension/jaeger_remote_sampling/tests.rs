@@ -1,12 +1,12 @@
 use std::{fs, time::Duration};
 
 use bytes::Bytes;
-use common::testing::decode;
 use engine::{
     batch::MemoryBudget, graph::Component as _, services::Services, telemetry::LogHandle,
 };
 use http_body_util::BodyExt;
 use serde_json::{Value as Json, json};
+use support::testing::decode;
 use tokio::net::TcpListener;
 
 use super::*;

@@ -7,13 +7,11 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer},
     graph::{self, ComponentContext, ComponentError},
 };
+use otelcol_shared::{ConsumerHandle, OutputBlock};
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    super::super::{ConsumerHandle, OutputBlock},
-    SpanAggregation,
-};
+use super::SpanAggregation;
 
 /// Arguments of a connector that aggregates spans.
 pub trait AggregationArguments:
@@ -59,7 +57,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output().outputs(&ctx);
         let output = Arc::new(
-            common::tenant_admission::guard(&ctx, output.of(Signal::Metrics).clone()).generated(),
+            support::tenant_admission::guard(&ctx, output.of(Signal::Metrics).clone()).generated(),
         );
         let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
         Ok(Self {

@@ -3,13 +3,13 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use common::clock;
 use connectors::SpanAggregator;
 use engine::{
     cluster::{RingKey, StateChunk, StateExport},
     graph::ComponentError,
 };
 use protos::{Signal, split_bytes};
+use support::clock;
 
 use super::{AggregationWorker, SharedState, TenantAggregate};
 

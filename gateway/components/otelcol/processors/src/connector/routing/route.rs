@@ -1,19 +1,18 @@
 //! The `route` block and its condition.
 
-use common::ArgumentError;
 use engine::{
     batch::{self, Batch, BatchContext, Tenant},
     graph::ComponentContext,
     tenancy::NamePatterns,
 };
-use ottl::{ConditionFilter, ConditionSequence, ContextLevel, StatementError};
-use protos::Signal;
-
-use crate::{
+use otelcol_shared::{
     ProfilesOutputBlock,
     output::SignalRouter,
     statements::{ErrorMode, pattern, sentence},
 };
+use ottl::{ConditionFilter, ConditionSequence, ContextLevel, StatementError};
+use protos::Signal;
+use support::ArgumentError;
 
 /// A condition and the consumers of its matches.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

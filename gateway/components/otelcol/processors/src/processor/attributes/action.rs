@@ -1,7 +1,7 @@
 //! The `action` block: one modification of an item's attributes.
 
-use common::ArgumentError;
 use engine::{batch::BatchContext, relabel::search};
+use otelcol_shared::handler::attribute_key;
 use protos::{
     AttributeValue,
     edit::{AttributeList, Encoded},
@@ -9,10 +9,10 @@ use protos::{
 };
 use regex::Regex;
 use sha2::{Digest, Sha256};
+use support::ArgumentError;
 use syntax::Value;
 
 use super::super::matching::encode;
-use crate::handler::attribute_key;
 
 /// An action that modifies attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

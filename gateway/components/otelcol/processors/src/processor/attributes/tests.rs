@@ -1,4 +1,3 @@
-use common::testing::decode;
 use engine::batch::RequestMetadata;
 use protos::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message as _,
@@ -11,6 +10,7 @@ use protos::otlp::{
     resource::v1::Resource as OtlpResource,
     trace::v1::{ResourceSpans, ScopeSpans, Span},
 };
+use support::testing::decode;
 
 use super::*;
 

@@ -12,13 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::clock;
 use engine::{
     batch::{BatchContext, QueueKey, Refusal, Signal, StagedWrites, Tenant},
     delivery::{body_of, record_of},
     graph::{ComponentContext, ComponentError},
 };
 use protos::{DeltaState, ExpiringState, Fields, FirstPointPolicy, LatestPoints, MovableState};
+use support::clock;
 use tokio::{
     sync::OnceCell,
     time::{sleep, timeout},

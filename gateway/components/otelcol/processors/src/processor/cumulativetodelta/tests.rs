@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use common::{clock, testing::decode};
 use engine::{
     batch::{BatchContext, MemoryBudget, SeriesTakeover, Tenant},
     delivery::Intake,
     services::Services,
     telemetry::LogHandle,
 };
+use support::{clock, testing::decode};
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use common::testing::decode;
 use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+use support::testing::decode;
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},

@@ -1,6 +1,6 @@
-use common::testing::decode;
 use protos::{Budget, json};
 use serde_json::{Value, json};
+use support::testing::decode;
 
 use super::*;
 

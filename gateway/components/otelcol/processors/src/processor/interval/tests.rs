@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use common::testing::decode;
 use engine::{
     batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::LogHandle,
 };
+use support::testing::decode;
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, shown, sum},

@@ -2,16 +2,16 @@
 
 use std::net::Ipv6Addr;
 
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClientArguments, TlsConfig},
-    kubernetes::{ApiServerConfig, watch::WatchSelector},
-};
 use engine::{
     graph::ComponentError,
     relabel::{PatternError, search},
 };
+use kubernetes::{ApiServerConfig, watch::WatchSelector};
 use regex::Regex;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClientArguments, TlsConfig},
+};
 use syntax::stdlib::{Environment, System};
 
 use super::{

@@ -9,11 +9,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use common::kubernetes::{
-    ApiServerConnection,
-    pod_object::PodObject,
-    watch::{self, EventHandler, WatchSelector, WatchStatus, WatchedResource, is_refused},
-};
 use engine::graph::ComponentError;
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -27,6 +22,11 @@ use kube::{
     Resource, ResourceExt,
     core::metadata::PartialObjectMeta,
     runtime::watcher::{Error, Event},
+};
+use kubernetes::{
+    ApiServerConnection,
+    pod_object::PodObject,
+    watch::{self, EventHandler, WatchSelector, WatchStatus, WatchedResource, is_refused},
 };
 use tokio::task::JoinSet;
 

@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use common::kubernetes::watch::join;
 use engine::relabel::PatternError;
+use kubernetes::watch::join;
 use prometheus_client::metrics::counter::Counter;
 use protos::{AttributeValue, MemoryMeter, Resource, Signal, edit::edit_metered, resources};
 

@@ -2,8 +2,8 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use common::kubernetes::watch::join;
 use engine::relabel::PatternError;
+use kubernetes::watch::join;
 use protos::edit::Encoded;
 use regex::Regex;
 

@@ -1,14 +1,11 @@
 //! Tests of enrichment with a fake object cache.
 
-use common::{
-    kubernetes::pod_object::PodObject,
-    testing::{decode, warnings},
-};
 use k8s_openapi::api::{
     apps::v1::{Deployment, ReplicaSet},
     batch::v1::Job,
     core::v1::{Namespace, Node},
 };
+use kubernetes::pod_object::PodObject;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     Resource, Signal,
@@ -21,6 +18,7 @@ use protos::{
     resources,
 };
 use serde_json::{Value, json};
+use support::testing::{decode, warnings};
 use tokio::time::Instant;
 
 use super::{

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak},
 };
 
-use common::kubernetes::watch::join;
+use kubernetes::watch::join;
 use tokio::sync::watch;
 
 use super::{

@@ -1,11 +1,11 @@
 //! Tests with cumulative sums that have no start time.
 
-use common::testing::decode;
 use engine::{
     batch::{MemoryBudget, Payload},
     services::Services,
     telemetry::LogHandle,
 };
+use support::testing::decode;
 
 use super::{
     super::points::{CUMULATIVE, gauge, metrics, point, sum},

@@ -1,6 +1,5 @@
 //! The `operation` block, which edits the data points of one metric.
 
-use common::ArgumentError;
 use ottl::{aggregate_points, point_attributes};
 use protos::otlp::{
     common::v1::{AnyValue, KeyValue, any_value::Value},
@@ -9,6 +8,7 @@ use protos::otlp::{
         number_data_point::Value as Number,
     },
 };
+use support::ArgumentError;
 
 /// One edit of a metric's data points.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -357,11 +357,11 @@ pub(super) fn set_label(attributes: &mut Vec<KeyValue>, key: &str, value: &str) 
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use protos::otlp::metrics::v1::{
         ExponentialHistogram, ExponentialHistogramDataPoint,
         exponential_histogram_data_point::Buckets,
     };
+    use support::testing::decode;
 
     use super::*;
 

@@ -5,7 +5,6 @@ use std::{
     mem::discriminant,
 };
 
-use common::ArgumentError;
 use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::search,
@@ -16,6 +15,7 @@ use protos::otlp::{
     metrics::v1::{Metric, metric::Data},
 };
 use regex::Regex;
+use support::ArgumentError;
 
 use super::operation::{
     AggregationType, OperationBlock, label, retain_points, set_label, unused_arguments,

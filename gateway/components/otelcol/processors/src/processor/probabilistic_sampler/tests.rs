@@ -1,4 +1,3 @@
-use common::testing::decode;
 use protos::otlp::{
     ExportLogsServiceRequest, ExportTraceServiceRequest, Message as _,
     common::v1::{AnyValue, KeyValue, any_value::Value},
@@ -6,6 +5,7 @@ use protos::otlp::{
     trace::v1::{ResourceSpans, ScopeSpans, Span},
 };
 use serde_json::{Map, Value as Json, json};
+use support::testing::decode;
 
 use super::*;
 

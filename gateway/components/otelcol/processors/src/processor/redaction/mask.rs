@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use aws_lc_rs::hmac;
-use common::ArgumentError;
 use data_encoding::HEXLOWER;
 use md5::Md5;
 use regex::{Captures, Regex};
 use sha1::Sha1;
 use sha3::{Digest, Sha3_256};
+use support::ArgumentError;
 use syntax::Secret;
 
 /// Matches each line of a string.

@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
-use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
     Attribute, AttributeValue, Fields, MemoryMeter, Signal, Span,
@@ -10,6 +9,7 @@ use protos::{
     write,
 };
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     Arguments,

@@ -1,6 +1,5 @@
 //! Tests of redaction rules on attributes and log bodies.
 
-use common::testing::decode;
 use protos::{
     Attribute, AttributeValue, Fields, Signal,
     otlp::{
@@ -16,6 +15,7 @@ use protos::{
         },
     },
 };
+use support::testing::decode;
 
 use super::*;
 

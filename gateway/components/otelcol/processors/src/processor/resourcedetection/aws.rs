@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use engine::graph::ComponentError;
 use http::Method;
+use otelcol_shared::host_env::HostEnvironment;
 use protos::edit::Encoded;
 use regex::Regex;
 use serde_json::Value as Json;
 
 use super::{
     detected::{DetectedAttributes, DetectionError, text},
-    host_env::HostEnvironment,
     kubernetes,
     toggles::attribute_catalog,
 };

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use engine::relabel::search;
 use regex::Regex;
+use support::ArgumentError;
 
 use super::{
     aws, clouds, gcp,

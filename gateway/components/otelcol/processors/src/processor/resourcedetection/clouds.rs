@@ -2,11 +2,11 @@
 
 use engine::graph::ComponentError;
 use http::Method;
+use otelcol_shared::host_env::HostEnvironment;
 use regex::Regex;
 
 use super::{
     detected::{DetectedAttributes, DetectionError, text},
-    host_env::HostEnvironment,
     toggles::attribute_catalog,
 };
 

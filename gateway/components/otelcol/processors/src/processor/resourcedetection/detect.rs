@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use common::ArgumentError;
 use futures::future::join_all;
+use otelcol_shared::host_env::HostEnvironment;
+use support::ArgumentError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
@@ -12,9 +13,7 @@ use super::{
     blocks::{DetectorBlocks, patterns},
     clouds,
     detected::{DetectedAttributes, DetectionError},
-    gcp,
-    host_env::HostEnvironment,
-    kubernetes, local, system,
+    gcp, kubernetes, local, system,
 };
 
 /// Initial backoff after a detector fails. It doubles each time.

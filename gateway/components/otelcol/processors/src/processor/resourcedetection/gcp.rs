@@ -1,10 +1,10 @@
 //! The Google Cloud detector: Compute Engine, GKE, Cloud Run, Cloud Functions and App Engine.
 
 use engine::graph::ComponentError;
+use otelcol_shared::host_env::HostEnvironment;
 
 use super::{
     detected::{DetectedAttributes, DetectionError},
-    host_env::HostEnvironment,
     toggles::attribute_catalog,
 };
 

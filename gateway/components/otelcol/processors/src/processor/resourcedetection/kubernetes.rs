@@ -4,11 +4,11 @@ use engine::graph::{ComponentError, ErrorContext};
 use http::Request;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
 use kube::{Api, Client, Config, config::KubeConfigOptions};
+use otelcol_shared::host_env::HostEnvironment;
 use syntax::stdlib::parse_yaml_texts;
 
 use super::{
     detected::{DetectedAttributes, DetectionError},
-    host_env::HostEnvironment,
     toggles::attribute_catalog,
 };
 

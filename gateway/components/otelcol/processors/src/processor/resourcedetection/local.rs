@@ -1,12 +1,12 @@
 //! The detectors that read environment variables, local files and local agents.
 
-use common::docker::DockerClient;
+use otelcol_shared::host_env::HostEnvironment;
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
+use support::docker::DockerClient;
 
 use super::{
     detected::{DetectedAttributes, DetectionError},
-    host_env::HostEnvironment,
     toggles::{AttributeToggles, attribute_catalog},
 };
 

@@ -4,11 +4,11 @@ use std::{fs, net::IpAddr, str::FromStr};
 
 use engine::net::{names_of, resolver};
 use hickory_resolver::proto::rr::{RData, RecordType};
+use otelcol_shared::host_env::{HostEnvironment, OsRelease};
 use protos::edit::Encoded;
 
 use super::{
     detected::{DetectedAttributes, DetectionError},
-    host_env::HostEnvironment,
     toggles::{AttributeToggles, attribute_catalog},
 };
 
@@ -162,45 +162,6 @@ fn architecture() -> &'static str {
         "arm" => "arm32",
         "powerpc64" => "ppc64",
         other => other,
-    }
-}
-
-/// `/etc/os-release`.
-pub(crate) struct OsRelease(String);
-
-impl OsRelease {
-    pub(crate) fn read(host_env: &HostEnvironment) -> Self {
-        let file = host_env.file("/etc/os-release");
-        Self(
-            file.or_else(|_| host_env.file("/usr/lib/os-release"))
-                .unwrap_or_default(),
-        )
-    }
-
-    pub(crate) fn value(&self, name: &str) -> Option<String> {
-        let mut pairs = self.0.lines().filter_map(|line| line.split_once('='));
-        let (_, value) = pairs.find(|(found, _)| found.trim() == name)?;
-        Some(value.trim().trim_matches(['"', '\'']).to_owned())
-    }
-
-    /// The OS version, including the point release on Debian.
-    fn version(&self, host_env: &HostEnvironment) -> Option<String> {
-        let is_debian = self.value("ID").as_deref() == Some("debian");
-        let point = host_env
-            .file("/etc/debian_version")
-            .ok()
-            .filter(|_| is_debian);
-        point
-            .map(|version| version.trim().to_owned())
-            .or_else(|| self.value("VERSION_ID"))
-    }
-
-    fn description(&self) -> Option<String> {
-        let version = self.value("VERSION").or_else(|| self.value("VERSION_ID"));
-        match (self.value("NAME"), version) {
-            (Some(name), Some(version)) => Some(format!("{name} {version}")),
-            _ => self.value("PRETTY_NAME"),
-        }
     }
 }
 

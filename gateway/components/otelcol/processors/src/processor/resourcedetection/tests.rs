@@ -1,7 +1,6 @@
 use std::{collections::HashMap, fs, path::Path};
 
 use axum::{Router, http::StatusCode, response::IntoResponse};
-use common::testing::decode;
 use http::{HeaderMap, Method, Uri};
 use protos::otlp::{
     ExportTraceServiceRequest, Message,
@@ -9,6 +8,7 @@ use protos::otlp::{
     resource::v1::Resource as OtlpResource,
     trace::v1::ResourceSpans,
 };
+use support::testing::decode;
 use syntax::stdlib::Environment;
 
 use super::*;
@@ -473,7 +473,7 @@ fn errors_and_warnings_name_the_argument() {
             "k8s.cluster.name, which is not detected",
         ),
     ] {
-        let found = common::testing::warnings::<Arguments>(&format!("{arguments}\noutput {{ }}"));
+        let found = support::testing::warnings::<Arguments>(&format!("{arguments}\noutput {{ }}"));
         assert!(found.len() == 1 && found[0].contains(said), "{found:?}");
     }
 }

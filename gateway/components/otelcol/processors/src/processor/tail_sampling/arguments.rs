@@ -2,18 +2,15 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use common::ArgumentError;
 use engine::graph::ComponentError;
 use engine::relabel::search;
+use otelcol_shared::statements::{ErrorMode, explain, pattern, sentence};
 use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
+use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 use syntax::decode::Invalid;
 
 use super::{
-    super::super::{
-        rate_limited_log::RateLimitedLog,
-        statements::{ErrorMode, explain, pattern, sentence},
-    },
     adaptive::AdaptiveBlock,
     conditions::{OttlConditions, PolicyConditions, SpanCondition, StringMatcher},
     policies::{self, AllocatedPolicy, TokenBucket},

@@ -3,12 +3,13 @@
 
 use std::{borrow::Cow, collections::HashSet, sync::Arc};
 
+use otelcol_shared::statements::report_failures;
 use ottl::{ClientInfo, ConditionFilter, EvalError};
 use protos::{AttributeValue, Resource, Span};
 use regex::Regex;
+use support::rate_limited_log::RateLimitedLog;
 
 use super::adaptive::AdaptivePolicy;
-use crate::{rate_limited_log::RateLimitedLog, statements::report_failures};
 
 /// A condition that holds for a trace if any of its spans or resources meets it.
 #[derive(Clone, Debug)]

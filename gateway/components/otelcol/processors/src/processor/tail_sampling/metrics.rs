@@ -1,11 +1,11 @@
 //! The component's metrics. Names match the Collector's where it has an equivalent.
 
-use common::component_metrics::{counter, gauge};
 use engine::graph::ComponentContext;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
+use support::component_metrics::{counter, gauge};
 
 use super::{
     policies::PolicyResult,

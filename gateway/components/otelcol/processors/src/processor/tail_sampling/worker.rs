@@ -21,6 +21,7 @@ use engine::{
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
+use otelcol_shared::sharding::Sharing;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
 use tokio::{
@@ -43,7 +44,7 @@ use super::{
         TraceStatus, TraceTable,
     },
 };
-use crate::{sharding::Sharing, span_backlog::SpanBacklog, span_transfer::SpanTransfer};
+use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);

@@ -9,14 +9,14 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, resolve},
-};
 use engine::graph::ComponentError;
 use gocompat::glob::matches_wildcards;
 use http::{HeaderMap, StatusCode, Uri, header::LOCATION};
 use sourcemap::SourceMap;
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments, resolve},
+};
 use tokio::{
     sync::OnceCell,
     time::{Instant, timeout, timeout_at},
@@ -402,7 +402,7 @@ mod tests {
     use super::*;
 
     fn arguments(text: &str) -> Result<SourceMaps, String> {
-        common::testing::decode(text)
+        support::testing::decode(text)
     }
 
     fn frame(filename: &str) -> StackFrame {

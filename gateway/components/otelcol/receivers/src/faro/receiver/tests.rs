@@ -3,7 +3,7 @@ use serde::Deserialize;
 use super::*;
 
 fn arguments(text: &str) -> Arguments {
-    common::testing::decode(&format!("{text}\noutput {{ }}")).unwrap()
+    support::testing::decode(&format!("{text}\noutput {{ }}")).unwrap()
 }
 
 fn share() -> RequestReservation {

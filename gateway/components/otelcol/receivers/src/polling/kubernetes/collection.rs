@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{ApiError, REQUEST_TIMEOUT, get, send};
-use crate::json::JsonFields;
+use crate::polling::json::JsonFields;
 
 /// Objects per list page, which bounds the memory for decoding.
 pub(crate) const PAGE_SIZE: u32 = 200;

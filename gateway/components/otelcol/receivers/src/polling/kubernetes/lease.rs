@@ -2,15 +2,15 @@
 
 use std::{sync::LazyLock, time::Duration};
 
-use common::{ArgumentError, clock};
 use engine::graph::{ComponentContext, Health};
 use http::{Request, StatusCode, header::CONTENT_TYPE};
 use kube::Client;
 use serde_json::{Value, json};
+use support::{ArgumentError, clock};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{ApiError, get, send};
-use crate::json::JsonFields;
+use crate::polling::json::JsonFields;
 
 /// One identity per process, so that a reload keeps the lease and receivers can share one.
 static IDENTITY: LazyLock<String> = LazyLock::new(|| {

@@ -6,18 +6,15 @@ pub(crate) mod quantity;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    ArgumentError,
-    kubernetes::{ServerArguments, explain},
-    sharding::ClusteringBlock,
-};
 use engine::graph::ComponentError;
 use http::Request;
 use kube::Client;
+use kubernetes::{ServerArguments, explain};
 use serde_json::Value;
+use support::{ArgumentError, sharding::ClusteringBlock};
 
 use self::lease::LeaderElectionBlock;
-use crate::ownership::Ownership;
+use crate::polling::ownership::Ownership;
 
 /// The API server's own default timeout for requests other than watches.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

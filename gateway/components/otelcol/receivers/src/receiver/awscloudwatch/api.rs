@@ -3,16 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use common::{
-    blocks::http_client::{self, HttpClient, HttpClientArguments},
-    sigv4::{AwsEndpoint, AwsStatusError, CredentialScope, Sigv4, Sigv4Signer, endpoint},
-};
+use cloud::sigv4::{AwsEndpoint, AwsStatusError, CredentialScope, Sigv4, Sigv4Signer, endpoint};
 use engine::{
     batch::WorkingMemory,
     graph::{ComponentError, ErrorContext},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use support::blocks::http_client::{self, HttpClient, HttpClientArguments};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Arguments, GroupsBlock, StreamsBlock};
@@ -300,7 +298,7 @@ mod tests {
     #[test]
     fn overlapping_streams_are_selected_once() {
         let streams: StreamsBlock =
-            common::testing::decode("prefixes = [\"ab\", \"a\"]\nnames = [\"a\", \"ac\", \"b\"]")
+            support::testing::decode("prefixes = [\"ab\", \"a\"]\nnames = [\"a\", \"ac\", \"b\"]")
                 .unwrap();
         let selections = LogSelection::of_group("group", &streams, false);
         assert_eq!(selections.len(), 2);

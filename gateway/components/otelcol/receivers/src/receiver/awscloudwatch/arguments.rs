@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::{ArgumentError, blocks::http_client, clock};
-use otelcol::{AuthHandler, DebugMetrics, OutputBlock};
+use otelcol_shared::{AuthHandler, DebugMetrics, OutputBlock};
+use support::{ArgumentError, blocks::http_client, clock};
 
 /// Arguments of `otelcol.receiver.awscloudwatch`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -199,7 +199,7 @@ pub(super) struct StreamsBlock {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use common::clock;
 use engine::batch::OtlpPayload;
 use protos::{
     Signal,
@@ -13,6 +12,7 @@ use protos::{
         resource::v1::Resource,
     },
 };
+use support::clock;
 
 use super::api::{LogEvent, LogsClient};
 

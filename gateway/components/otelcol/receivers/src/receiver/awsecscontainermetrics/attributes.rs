@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{json::JsonFields, otlp::int_attribute, scrape::ScrapedResource};
+use crate::polling::{json::JsonFields, otlp::int_attribute, scrape::ScrapedResource};
 
 pub(super) fn set_task(resource: &mut ScrapedResource, task: &Value) {
     for (key, pointer) in [

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use common::clock;
 use serde_json::Value;
+use support::clock;
 
-use crate::{json::JsonFields, scrape::ScrapedResource};
+use crate::polling::{json::JsonFields, scrape::ScrapedResource};
 
 const CPU_UNITS_PER_VCPU: f64 = 1024.0;
 const MIB: f64 = 1024.0 * 1024.0;

@@ -9,14 +9,13 @@ use engine::batch::{
 };
 use http::Method;
 use http_body_util::BodyExt;
+use otelcol_shared::{
+    request::http_request,
+    s3::{ErrorResponse, S3Archive, object_id},
+};
 use protos::{Budget, Signal};
 use serde::Deserialize;
 use tokio::time::timeout;
-
-use crate::{
-    http_client::http_request,
-    s3::{S3Archive, object_id, response::ErrorResponse},
-};
 
 /// The maximum size of an object, compressed or not. An object is decoded as a whole.
 const OBJECT_BYTES_MAX: usize = 128 << 20;

@@ -10,11 +10,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    clock,
-    identity::{ClientIdentifier, ClientIdentity},
-    tenant_admission,
-};
 use engine::{
     batch::{
         Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalKind, offload,
@@ -31,8 +26,15 @@ use engine::{
     tenancy::TenantGuard,
 };
 use http::{Request, request::Parts};
+use otelcol_shared::OutputBlock;
 use protos::{Signal, json_tree_size, write};
 use stanza::beats::{encode_record, encode_unparsed_record};
+use support::{
+    clock,
+    identity::{ClientIdentifier, ClientIdentity},
+    rate_limited_log::RateLimitedLog,
+    tenant_admission,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::{Instant, sleep, timeout},
@@ -43,7 +45,6 @@ use super::{
     Arguments,
     frames::{FrameReader, acknowledgement, broken},
 };
-use crate::{OutputBlock, rate_limited_log::RateLimitedLog};
 
 /// A larger window is committed in several batches. Filebeat's default of 2,048 events usually fits.
 const BATCH_BYTES: usize = 2 << 20;

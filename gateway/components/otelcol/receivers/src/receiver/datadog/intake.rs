@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{ArgumentError, blocks::http_client::HttpClientArguments};
 use engine::net::{
     client::PooledClient,
     response::{HttpResponse, plain, refuse},
@@ -12,6 +11,7 @@ use http::{HeaderValue, Request, StatusCode, Uri, header, request::Parts};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use protos::Signal;
+use support::{ArgumentError, blocks::http_client::HttpClientArguments};
 use syntax::Secret;
 
 use super::super::http::HttpIngest;
@@ -160,7 +160,7 @@ impl IntakeForwarder {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

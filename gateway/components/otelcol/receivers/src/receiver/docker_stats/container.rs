@@ -1,10 +1,10 @@
 //! Converts the Docker API's description of a container to metrics.
 
-use common::clock;
 use serde_json::Value;
+use support::clock;
 
 use super::Arguments;
-use crate::{
+use crate::polling::{
     json::JsonFields,
     scrape::{Scrape, ScrapedResource},
 };

@@ -129,7 +129,7 @@ impl LineFields {
             fields.copy(item, table);
         }
         fields.0.extend(self.0.clone());
-        crate::logfmt::line(
+        otelcol_shared::logfmt::line(
             fields
                 .0
                 .iter()

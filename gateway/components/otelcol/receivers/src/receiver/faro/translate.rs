@@ -1,17 +1,17 @@
 //! Translates a Faro payload to OTLP.
 
-use common::clock;
 use data_encoding::HEXLOWER_PERMISSIVE;
+use otelcol_shared::string_value::{string_attribute, string_value};
 use protos::{
     Budget, FormatError, Signal, Translated,
     otlp::{Message, logs::v1::LogRecord, resource::v1::Resource},
     write,
 };
 use serde_json::Value as Json;
+use support::clock;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::line::{LineFields, elements, text};
-use crate::string_value::{string_attribute, string_value};
 
 const KINDS: [&str; 4] = ["log", "exception", "measurement", "event"];
 

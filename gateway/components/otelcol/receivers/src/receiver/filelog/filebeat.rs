@@ -10,15 +10,16 @@ mod selector;
 
 use std::{fs, time::Duration};
 
-use common::{ArgumentError, docker::DockerHost};
 use file::FileInput;
 pub(super) use file::FileMetadataSource;
+use otelcol_shared::statements;
 pub(super) use selector::{FileInputs, FileSelector};
 use serde_json::Value;
 use stanza::{Map, beats::ContainerCondition};
+use support::{ArgumentError, docker::DockerHost};
 use syntax::Object;
 
-use crate::{receiver::operators::json, statements};
+use crate::receiver::operators::json;
 
 /// Selects files like a Filebeat input, and collects metadata for the `beats_*` operators. Its Docker,
 /// Kubernetes and cloud clients are tested only against mocks.

@@ -2,11 +2,11 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, fs, time::SystemTime};
 
-use common::ArgumentError;
 use engine::relabel::search;
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 use regex::Regex;
+use support::ArgumentError;
 use syntax::pattern::group_name;
 
 /// The ordering criteria are invalid. The message follows the name of the argument.
@@ -228,7 +228,7 @@ impl FileOrder {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -2,22 +2,20 @@
 
 use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
-use common::{
+use protos::StateCharge;
+use stanza::{EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, Value};
+use support::{
     clock,
     files::{FilePositions, LineForwarder, numbers},
     positions::TargetPosition,
+    rate_limited_log::RateLimitedLog,
     source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
-use protos::StateCharge;
-use stanza::{EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, Value};
 use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, TailedLine, Tailer};
 use tokio::time::Instant;
 
 use super::{FilelogSettings, FilelogSource, filebeat::FileMetadataSource};
-use crate::{
-    rate_limited_log::RateLimitedLog,
-    receiver::operators::{log_failures, payload},
-};
+use crate::receiver::operators::{log_failures, payload};
 
 /// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
@@ -86,7 +84,7 @@ impl PendingRecords {
             component: files.component.clone(),
             failures: files.failures.clone(),
             path: path.into(),
-            options: common::files::TailSource::options(files, path),
+            options: support::files::TailSource::options(files, path),
             attributes: Map::new(),
             header: Map::new(),
             splitter: EntrySplitter::default(),

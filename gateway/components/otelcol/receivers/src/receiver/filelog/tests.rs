@@ -1,4 +1,4 @@
-use common::testing::{decode, warnings};
+use support::testing::{decode, warnings};
 
 use super::*;
 

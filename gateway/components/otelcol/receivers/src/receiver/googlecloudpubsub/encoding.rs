@@ -1,12 +1,13 @@
 //! The encodings of Pub/Sub messages.
 
-use common::{ArgumentError, clock, google::pubsub::PubsubMessage};
+use cloud::google::pubsub::PubsubMessage;
 use engine::batch::Signal;
 use protos::otlp::{
     ExportLogsServiceRequest, Message,
     common::v1::{AnyValue, any_value::Value},
     logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
 };
+use support::{ArgumentError, clock};
 
 use crate::receiver::admission::BodyFormat;
 

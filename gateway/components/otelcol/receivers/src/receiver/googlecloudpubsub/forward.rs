@@ -3,13 +3,10 @@
 use std::{collections::HashMap, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::{
-    google::pubsub::{PubsubMessage, ReceivedMessage},
-    identity::ClientIdentity,
-    rate_limited_log::RateLimitedLog,
-};
+use cloud::google::pubsub::{PubsubMessage, ReceivedMessage};
 use engine::batch::{Codec, Refusal, RefusalKind, Signal, Tenant};
 use futures::{StreamExt, stream};
+use support::{identity::ClientIdentity, rate_limited_log::RateLimitedLog};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use super::{
     ReadSubsystem,
     procfs::{Columns, HostFiles, ReadError, TICKS_PER_SECOND, cpu_rows},
 };
-use crate::scrape::{Scrape, ScrapedResource};
+use crate::polling::scrape::{Scrape, ScrapedResource};
 
 /// The columns of `/proc/stat`. Guest time is part of `user` and `nice`.
 const STATES: [&str; 8] = [

@@ -1,7 +1,7 @@
 //! The `memory` and `paging` scrapers.
 
 use super::procfs::{Columns, HostFiles, ReadError};
-use crate::scrape::Scrape;
+use crate::polling::scrape::Scrape;
 
 pub(super) fn read_memory(files: &HostFiles, scrape: &mut Scrape) -> Result<(), ReadError> {
     let (memory, resource) = (files.counters("meminfo")?, scrape.resource(&[]));

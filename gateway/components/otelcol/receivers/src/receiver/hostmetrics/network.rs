@@ -7,7 +7,7 @@ use super::{
     filter::FilterArguments,
     procfs::{Columns, HostFiles, ReadError},
 };
-use crate::scrape::ScrapedResource;
+use crate::polling::scrape::ScrapedResource;
 
 /// TCP states by the kernel's number. Linux does not use 0, and has no `DELETE` state.
 const TCP_STATES: [&str; 12] = [

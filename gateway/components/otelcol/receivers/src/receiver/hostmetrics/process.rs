@@ -13,7 +13,7 @@ use super::{
     filter::{FilterArguments, NameFilter},
     procfs::{Columns, HostFiles, ReadError, TICKS_PER_SECOND},
 };
-use crate::{
+use crate::polling::{
     otlp::int_attribute,
     scrape::{Scrape, ScrapedResource},
 };

@@ -9,7 +9,7 @@ use std::{
 
 use collectors::unix::HostPaths;
 
-use crate::scrape::PointValue;
+use crate::polling::scrape::PointValue;
 
 /// `USER_HZ`, the unit of times in `/proc` on all supported architectures.
 pub(super) const TICKS_PER_SECOND: f64 = 100.0;

@@ -14,7 +14,7 @@ use super::{
     filter::{FilterArguments, NameFilter, NameListBlock},
     procfs::{Columns, ReadError},
 };
-use crate::scrape::ScrapedResource;
+use crate::polling::scrape::ScrapedResource;
 
 /// The unit of `/proc/diskstats`, whatever the device's sector size is.
 const SECTOR_BYTES: f64 = 512.0;

@@ -3,7 +3,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::{assert_lines, build, print, scrape_once};
+use crate::polling::testing::{assert_lines, build, print, scrape_once};
 
 const FILES: &[(&str, &str)] = &[
     ("etc/passwd", "shop:x:1000:1000::/:/bin/sh\n"),

@@ -12,13 +12,11 @@ use protos::{
     Budget, Signal,
     jaeger::{Protocol, from_agent},
 };
+use support::identity::ClientIdentity;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
-use super::super::{
-    admission::{BodyFormat, IncomingRequest, RequestAdmission},
-    identity::ClientIdentity,
-};
+use super::super::admission::{BodyFormat, IncomingRequest, RequestAdmission};
 
 /// The size up to which packets are merged into one batch.
 const BATCH_BYTES: usize = 1 << 20;

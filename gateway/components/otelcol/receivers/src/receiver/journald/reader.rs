@@ -1,21 +1,19 @@
 //! Turns the JSON lines of `journalctl` into log records.
 
-use common::{
-    clock,
-    positions::TargetPosition,
-    socket_listener::available,
-    source_output::{AttachedState, PipelineRefused, SourceOutput},
-};
 use engine::graph::ComponentError;
 use protos::Signal;
 use stanza::{LogEntry, Map, PipelineState, Value, journal_cursor::JournalCursor};
+use support::{
+    clock,
+    positions::TargetPosition,
+    rate_limited_log::RateLimitedLog,
+    socket_listener::available,
+    source_output::{AttachedState, PipelineRefused, SourceOutput},
+};
 use tokio::{process::ChildStdout, time::Instant};
 
 use super::Component;
-use crate::{
-    rate_limited_log::RateLimitedLog,
-    receiver::operators::{log_failures, payload},
-};
+use crate::receiver::operators::{log_failures, payload};
 
 /// Approximate size of a batch, whose parsed entries take about ten times as much memory.
 const BATCH_BYTES: usize = 256 << 10;

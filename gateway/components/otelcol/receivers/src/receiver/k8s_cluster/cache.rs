@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::objects::ObjectConverter;
-use crate::{
+use crate::polling::{
     json::JsonFields,
     kubernetes::{
         ApiError,

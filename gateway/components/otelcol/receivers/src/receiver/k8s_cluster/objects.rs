@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 
-use crate::{
+use crate::polling::{
     catalog::{MetricCatalog, MetricDefinition, MetricKind},
     json::JsonFields,
     kubernetes::{container_id, quantity::parse_quantity},

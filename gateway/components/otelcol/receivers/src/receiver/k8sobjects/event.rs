@@ -1,14 +1,14 @@
 //! Converts a Kubernetes event to the log record of `otelcol.receiver.k8s_events`.
 
-use common::clock;
 use protos::otlp::{
     common::v1::{AnyValue, any_value::Value as OtlpValue},
     logs::v1::{LogRecord, SeverityNumber},
     resource::v1::Resource,
 };
 use serde_json::Value;
+use support::clock;
 
-use crate::{
+use crate::polling::{
     json::JsonFields,
     otlp::{int_attribute, string_attribute},
 };

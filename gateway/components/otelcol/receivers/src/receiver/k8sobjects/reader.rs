@@ -6,21 +6,21 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use common::{
-    positions::TargetPosition,
-    source_output::{AttachedState, SourceOutput},
-};
 use engine::graph::{ComponentContext, Health};
 use futures::StreamExt;
 use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
+use support::{
+    positions::TargetPosition,
+    source_output::{AttachedState, SourceOutput},
+};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{
     ObjectBlock, ReadMode,
     records::{ObjectRecords, RecordFormat},
 };
-use crate::kubernetes::{
+use crate::polling::kubernetes::{
     ApiError,
     collection::{ChangeType, ObjectCollection, PAGE_SIZE, REOPEN_DELAY, discover_api},
 };

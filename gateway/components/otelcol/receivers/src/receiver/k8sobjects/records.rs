@@ -1,6 +1,5 @@
 //! Converts Kubernetes objects to log records.
 
-use common::clock;
 use engine::batch::{OtlpPayload, Payload};
 use protos::{
     Signal,
@@ -12,8 +11,9 @@ use protos::{
     },
 };
 use serde_json::{Value, json};
+use support::clock;
 
-use crate::{
+use crate::polling::{
     json::JsonFields,
     otlp::{attribute, scope, string_attribute},
 };

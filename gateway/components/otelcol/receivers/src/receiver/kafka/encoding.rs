@@ -1,6 +1,5 @@
 //! Kafka message encodings, and their translation to OTLP.
 
-use common::clock;
 use encoding_rs::Encoding as Charset;
 use engine::{batch::Refusal, net::reservation::RequestReservation};
 use protos::{
@@ -16,6 +15,7 @@ use protos::{
     zipkin::{self, Format},
 };
 use serde_json::Value as Json;
+use support::clock;
 
 use super::super::admission::complete;
 

@@ -102,9 +102,9 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
 mod tests {
     use std::sync::Mutex;
 
-    use common::kafka::record_tenant;
     use engine::batch::Tenant;
     use protos::Signal;
+    use support::kafka::record_tenant;
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::{collections::HashMap, slice};
 
-use common::clock;
 use serde_json::Value;
+use support::clock;
 
 use super::{Arguments, MetadataLabel, MetricGroup};
-use crate::{
+use crate::polling::{
     json::JsonFields,
     kubernetes::{container_id, quantity::parse_quantity},
     scrape::{Scrape, ScrapedResource},

@@ -2,16 +2,13 @@
 
 use std::{net::SocketAddr, str::FromStr};
 
-use common::{ArgumentError, tenant::TenantBlock};
 use engine::{graph::ComponentError, net::ListenAddress};
-
-use super::super::{
-    super::{
-        DebugMetrics, ProfilesOutputBlock,
-        sharding::{ShardingKey, ShardingKeys},
-    },
-    settings::{GrpcSettings, HttpSettings},
+use otelcol_shared::{
+    DebugMetrics, ProfilesOutputBlock,
+    server_settings::{GrpcSettings, HttpSettings},
+    sharding::{ShardingKey, ShardingKeys},
 };
+use support::{ArgumentError, tenant::TenantBlock};
 
 /// Arguments of `otelcol.receiver.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

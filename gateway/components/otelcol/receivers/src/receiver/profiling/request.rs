@@ -10,7 +10,7 @@ use protos::{
     write,
 };
 
-use crate::otlp::{int_attribute, string_attribute};
+use crate::polling::otlp::{int_attribute, string_attribute};
 
 /// The fields of `ProfilesDictionary`.
 const MAPPINGS: u32 = 1;

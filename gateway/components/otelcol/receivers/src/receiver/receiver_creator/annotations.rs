@@ -10,7 +10,7 @@ use kube::{ResourceExt, core::DynamicObject};
 use serde_json::Value;
 
 use super::Arguments;
-use crate::{json::JsonFields, kubernetes::container_id};
+use crate::polling::{json::JsonFields, kubernetes::container_id};
 
 const PREFIX: &str = "io.opentelemetry.discovery";
 
@@ -217,7 +217,7 @@ mod tests {
             ]},
         }))
         .unwrap();
-        let arguments: Arguments = common::testing::decode(
+        let arguments: Arguments = support::testing::decode(
             r#"default_annotations = {"io.opentelemetry.discovery.logs/enabled" = "true"}
             ignore_receivers = ["nginx"]
             output { }"#,

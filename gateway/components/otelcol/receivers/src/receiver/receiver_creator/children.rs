@@ -10,7 +10,7 @@ use engine::graph::{
     Component, ComponentContext, ComponentError, Health, HealthReport, HealthState,
 };
 use futures::{FutureExt, future::BoxFuture};
-use otelcol::{OutputBlock, receiver::filelog};
+use otelcol_shared::OutputBlock;
 use syntax::{
     Decoder, Evaluator, SourceFile,
     eval::EmptyScope,
@@ -24,8 +24,8 @@ use super::{
     log_slots::{LogSlots, key_of},
 };
 use crate::{
-    receiver::{httpcheck::HttpChecker, nginx::NginxScraper, redis::RedisScraper},
-    scraper::{PodScraper, ScrapingReceiver},
+    polling::scraper::{PodScraper, ScrapingReceiver},
+    receiver::{filelog, httpcheck::HttpChecker, nginx::NginxScraper, redis::RedisScraper},
 };
 
 /// Delay before a failed receiver runs again.

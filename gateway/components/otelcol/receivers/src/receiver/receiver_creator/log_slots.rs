@@ -4,8 +4,8 @@
 
 use std::collections::HashSet;
 
-use common::{clock, files::FilePositions, positions::PositionStore};
 use engine::graph::{ComponentContext, ComponentError};
+use support::{clock, files::FilePositions, positions::PositionStore};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The entry that holds the time of the first run. The keys of containers are odd.

@@ -13,7 +13,7 @@ use stanza::{ExpressionError, VariableExpression};
 use syntax::Secret;
 
 use super::annotations::ReceiverRequest;
-use crate::{json::JsonFields, kubernetes::container_id};
+use crate::polling::{json::JsonFields, kubernetes::container_id};
 
 const VARIABLES: [&str; 16] = [
     "annotations",
@@ -242,7 +242,7 @@ fn default_attributes(endpoint: &Value) -> BTreeMap<String, String> {
 }
 
 fn compile(source: &str) -> Result<VariableExpression, ExpressionError> {
-    VariableExpression::new(source, &VARIABLES, otelcol::statements::pattern)
+    VariableExpression::new(source, &VARIABLES, otelcol_shared::statements::pattern)
 }
 
 fn expand_value(value: &mut Value, endpoint: &Value) -> Result<(), ComponentError> {
@@ -324,7 +324,7 @@ service: {pipelines: {metrics: {receivers: [receiver_creator], exporters: [debug
             .split_once("template {")
             .unwrap();
         let (block, _) = block.split_once("\n\t}").unwrap();
-        let template = ReceiverTemplate::new(&common::testing::decode(block).unwrap()).unwrap();
+        let template = ReceiverTemplate::new(&support::testing::decode(block).unwrap()).unwrap();
 
         let pod = json!({
             "metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"app": "cart"}},

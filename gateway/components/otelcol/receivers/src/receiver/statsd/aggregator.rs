@@ -2,9 +2,9 @@
 
 use std::{collections::HashMap, mem, net::SocketAddr};
 
-use common::{ArgumentError, clock, source_output::Drops};
 use engine::batch::{OtlpPayload, Payload};
 use indexmap::IndexMap;
+use otelcol_shared::string_value::string_attribute;
 use protos::{
     Signal, StateCharge,
     otlp::{
@@ -15,13 +15,13 @@ use protos::{
         },
     },
 };
+use support::{ArgumentError, clock, source_output::Drops};
 
 use super::{
     Arguments, CounterRounding,
     distribution::{DistributionEncoder, ObserverType},
     line::{LineError, StatsdSample, StatsdSeries, StatsdType, parse_line},
 };
-use crate::string_value::string_attribute;
 
 /// Estimates of the memory of a point, one of its tags and a distinct value, while they are encoded.
 const POINT_BYTES: usize = 1024;

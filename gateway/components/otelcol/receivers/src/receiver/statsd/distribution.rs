@@ -1,6 +1,5 @@
 //! Turns the values of a timer or histogram into a summary or a histogram.
 
-use common::ArgumentError;
 use connectors::{SCALE_MAX, finest_index};
 use engine::relabel::search;
 use protos::otlp::metrics::v1::{
@@ -9,6 +8,7 @@ use protos::otlp::metrics::v1::{
     exponential_histogram_data_point::Buckets, metric::Data, summary_data_point::ValueAtQuantile,
 };
 use regex::Regex;
+use support::ArgumentError;
 
 use super::line::StatsdType;
 

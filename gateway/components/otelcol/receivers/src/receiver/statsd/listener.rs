@@ -7,22 +7,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    socket_listener::{self, DatagramParser, LineProtocol, ListenerContext, StreamParser},
-    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
-};
 use engine::{
     batch::{OtlpPayload, Payload},
     graph::ComponentContext,
     net::{Listener, tls::ServerTlsHandle},
 };
 use protos::Signal;
+use support::{
+    ArgumentError,
+    rate_limited_log::RateLimitedLog,
+    socket_listener::{self, DatagramParser, LineProtocol, ListenerContext, StreamParser},
+    source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
+};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Arguments, aggregator::StatsdAggregator};
-use crate::rate_limited_log::RateLimitedLog;
 
 /// The maximum size of a UDP packet, and of an incomplete line of a connection.
 const LINE_BYTES_MAX: usize = 64 << 10;

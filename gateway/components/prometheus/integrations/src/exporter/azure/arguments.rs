@@ -1,8 +1,9 @@
 //! The arguments of `prometheus.exporter.azure`, and their overrides in a scrape's URL.
 
-use common::{ArgumentError, azure::AzureEnvironment};
+use cloud::azure::AzureEnvironment;
 use engine::telemetry::ScrapeQuery;
 use jiff::{SignedDuration, Span, civil::date};
+use support::ArgumentError;
 
 use super::{samples::AGGREGATIONS, tags::TagSelector};
 
@@ -178,7 +179,7 @@ fn iso_duration(argument: &'static str, text: &str) -> Result<SignedDuration, Ar
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

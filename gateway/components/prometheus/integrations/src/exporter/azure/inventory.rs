@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use common::azure::{ResourceId, ResourceManager};
+use cloud::azure::{ResourceId, ResourceManager};
 use engine::graph::ComponentError;
 use serde_json::Value;
 

@@ -142,8 +142,8 @@ fn text(value: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
     use serde_json::json;
+    use support::testing::decode;
 
     use super::*;
 

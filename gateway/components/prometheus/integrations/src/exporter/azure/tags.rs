@@ -1,7 +1,7 @@
 //! Selects the tags that become labels.
 
-use common::ArgumentError;
 use serde_json::Value;
+use support::ArgumentError;
 
 /// The owners of tags, in the order of inheritance.
 const SOURCES: [&str; 3] = ["resource", "resourcegroup", "subscription"];

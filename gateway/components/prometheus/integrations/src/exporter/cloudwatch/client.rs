@@ -8,13 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use cloud::sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint};
 use collectors::cloudwatch::{AssumedRole, AwsApi, AwsRequest, AwsTransport};
-use common::{
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint},
-};
 use engine::graph::ComponentError;
 use http::{Response, Uri};
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 /// Timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,7 +42,7 @@ impl AwsEndpoints {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
             let signer = Sigv4Signer::new(&Sigv4::of_role(&self.sts_region, names, self.is_fips))?;
-            Ok::<_, common::sigv4::Sigv4Error>((role.clone(), Arc::new(signer)))
+            Ok::<_, cloud::sigv4::Sigv4Error>((role.clone(), Arc::new(signer)))
         });
         let client = HttpClientArguments {
             proxy_from_environment: true,

@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    clock,
-    cloud_api::{CloudApiError, escape},
-};
+use cloud::cloud_api::{CloudApiError, escape};
 use engine::graph::{ComponentError, ErrorContext};
 use futures::{StreamExt, stream};
 use jiff::SignedDuration;
@@ -18,6 +15,7 @@ use protos::prometheus::{
     exposition::Exposition,
 };
 use serde_json::Value;
+use support::clock;
 use tokio::time::Instant;
 
 use super::{

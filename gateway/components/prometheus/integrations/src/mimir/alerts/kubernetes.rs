@@ -24,24 +24,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    component_metrics::counter,
-    kubernetes::{
-        ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter, SelectorBlock,
-        labels::namespace,
-        references::{ObjectReference, ReferenceCache},
-        watch::{WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, join},
-    },
-    ruler,
-    sharding::LocalShard,
-};
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use k8s_openapi::api::core::v1::Namespace;
+use kubernetes::{
+    ApiServerConfig, ApiServerConnection, RejectedResource, RejectionReporter, SelectorBlock,
+    labels::namespace,
+    references::{ObjectReference, ReferenceCache},
+    ruler,
+    watch::{WatchEventCounters, WatchFactory, WatchSelector, WatchStatus, join},
+};
 use merge::{AlertmanagerConfig, MatcherStrategy, MergedConfig, merge};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Value as Json, json};
+use support::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    component_metrics::counter,
+    sharding::LocalShard,
+};
 use syntax::{Secret, stdlib::parse_yaml};
 use tokio::{
     task::JoinSet,
@@ -349,7 +349,7 @@ impl Component {
 
 #[cfg(test)]
 mod tests {
-    use common::testing::decode;
+    use support::testing::decode;
 
     use super::*;
 

@@ -13,10 +13,8 @@
 
 use std::time::Duration;
 
-use common::{
-    ArgumentError,
-    ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer},
-};
+use kubernetes::ruler::{self, NamespaceScheme, QueryLanguage, RulerBackend, RulerSyncer};
+use support::ArgumentError;
 
 /// The component.
 pub type Component = RulerSyncer<MimirRuler>;

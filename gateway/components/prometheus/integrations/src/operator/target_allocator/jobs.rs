@@ -2,23 +2,21 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use common::{
-    blocks::rule::{self, RuleBlock},
-    response_memory,
-};
 use engine::graph::{ComponentError, standard_library};
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use prometheus_pipeline::scrape;
 use serde_json::Value;
+use support::{
+    blocks::rule::{self, RuleBlock},
+    response_memory,
+};
 use syntax::{Arguments as _, Evaluator, SourceFile, decode::Decoder, eval::EmptyScope};
 
 use super::{Arguments, Component};
-use crate::{
-    operator::{
-        job::{JobTargets, ScrapeJob},
-        lists::DiscoveryConfig,
-    },
-    scrape,
+use crate::operator::{
+    job::{JobTargets, ScrapeJob},
+    lists::DiscoveryConfig,
 };
 
 const RESPONSE_BYTES_MAX: usize = 32 << 20;

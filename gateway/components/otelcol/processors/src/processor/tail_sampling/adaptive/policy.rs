@@ -1,16 +1,14 @@
 //! The `adaptive` block, and the keys that it derives from spans.
 
 use engine::graph::ComponentError;
+use otelcol_shared::statements::{explain, pattern, report_failures, sentence};
 use ottl::{EvalError, SpanEvaluator, SpanExpressions};
 use protos::Span;
+use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{
-    processor::threshold::RejectionThreshold,
-    rate_limited_log::RateLimitedLog,
-    statements::{explain, pattern, report_failures, sentence},
-};
+use crate::processor::threshold::RejectionThreshold;
 
 /// Longer values are truncated for display. The hash covers them in full.
 const LABEL_BYTES_MAX: usize = 128;

@@ -6,7 +6,6 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::testing::decode;
 use engine::{batch::RequestMetadata, trace_tracker::TraceId};
 use prost::Message;
 use protos::{
@@ -17,6 +16,7 @@ use protos::{
     },
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use support::testing::decode;
 use tokio::time::Instant;
 
 use super::{

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use common::testing::decode;
 use protos::otlp::trace::v1::Span;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use support::testing::decode;
 
 use super::{
     super::Arguments,

@@ -1,12 +1,12 @@
 //! Tests of policies decoded from configuration.
 
-use common::testing::decode;
 use protos::otlp::{
     ExportTraceServiceRequest, Message,
     common::v1::{AnyValue, KeyValue, any_value::Value},
     resource::v1::Resource,
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status, span::Event},
 };
+use support::testing::decode;
 
 use super::{
     super::{

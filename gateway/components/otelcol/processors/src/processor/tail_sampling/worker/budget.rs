@@ -104,7 +104,7 @@ impl TenantBudget {
                 .limits(&self.tenant)
                 .sampled_spans_per_second,
             nodes: readers.unwrap_or(peers + 1),
-            now: Duration::from_nanos(common::clock::nanoseconds()),
+            now: Duration::from_nanos(support::clock::nanoseconds()),
         });
         sampler
     }

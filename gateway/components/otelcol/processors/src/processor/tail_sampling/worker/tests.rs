@@ -5,7 +5,6 @@ use std::{
     sync::{atomic::AtomicBool, mpsc},
 };
 
-use common::testing::decode;
 use engine::{
     batch::{ConsumeFuture, MemoryBudget, Refusal, StagedWrites},
     graph::{Component as _, ComponentError},
@@ -21,6 +20,7 @@ use protos::{
     },
     resources,
 };
+use support::testing::decode;
 use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 
 use super::{super::Component, *};

@@ -5,10 +5,10 @@ use std::time::Duration;
 use engine::graph::ComponentError;
 use futures::future::join_all;
 use http::Method;
+use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 
 use super::{text, without_empty};
-use crate::processor::resourcedetection::host_env::HostEnvironment;
 
 /// Queries the cloud's metadata service at startup.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

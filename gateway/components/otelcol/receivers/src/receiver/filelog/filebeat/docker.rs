@@ -3,13 +3,13 @@
 use std::{path::Path, sync::Arc};
 
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use common::docker::DockerHost;
 use engine::graph::ComponentError;
+use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
+use support::docker::DockerHost;
 
 use super::{dedot, elements, text, with_prefix, without_empty};
-use crate::processor::resourcedetection::host_env::HostEnvironment;
 
 /// Lists the containers of a Docker daemon.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]

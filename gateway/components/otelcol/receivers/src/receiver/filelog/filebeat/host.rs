@@ -7,12 +7,12 @@ use std::{
     sync::LazyLock,
 };
 
+use otelcol_shared::host_env::{HostEnvironment, OsRelease};
 use serde_json::{Value, json};
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{FilebeatBlock, without_empty};
-use crate::processor::resourcedetection::{host_env::HostEnvironment, system::OsRelease};
 
 static EPHEMERAL_ID: LazyLock<Uuid> = LazyLock::new(Uuid::new_v4);
 

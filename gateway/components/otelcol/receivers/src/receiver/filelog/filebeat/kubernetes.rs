@@ -2,10 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use common::kubernetes::{ApiServerConfig, explain, own_namespace};
 use engine::graph::ComponentError;
 use http::Request;
 use kube::{Client, config::Kubeconfig};
+use kubernetes::{ApiServerConfig, explain, own_namespace};
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
 

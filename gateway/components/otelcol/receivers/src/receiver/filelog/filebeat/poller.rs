@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::graph::{ComponentContext, ComponentError, Health};
+use otelcol_shared::host_env::HostEnvironment;
 use stanza::beats::{ContainerIndex, NodeMetadata};
 use tokio::{
     sync::{Notify, watch},
@@ -13,7 +14,6 @@ use super::{
     ContainerProvider, FilebeatBlock, host,
     kubernetes::{KubernetesBlock, PodLister},
 };
-use crate::processor::resourcedetection::host_env::HostEnvironment;
 
 /// The timeout for listing the containers of one provider.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);

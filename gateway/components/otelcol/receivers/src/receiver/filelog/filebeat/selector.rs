@@ -11,6 +11,7 @@ use engine::{
     batch::Labels,
     graph::{ComponentContext, ComponentError},
 };
+use otelcol_shared::statements;
 use serde_json::Value;
 use stanza::{
     Map, OperatorPipeline, SettingError,
@@ -27,7 +28,7 @@ use super::{
     AutodiscoverBlock, FileInput, FileMetadataSource, FilebeatBlock, file::container_of,
     poller::MetadataPoller, text,
 };
-use crate::{receiver::operators::json, statements};
+use crate::receiver::operators::json;
 
 /// How long a new file waits for its container, which the kubelet reports after it has started.
 const CONTAINER_WAIT: Duration = Duration::from_secs(10);

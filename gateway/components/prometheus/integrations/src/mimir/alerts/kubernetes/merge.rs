@@ -5,14 +5,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use common::kubernetes::{
+use engine::graph::ComponentError;
+use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use kube::Resource;
+use kubernetes::{
     labels::{name, namespace},
     references::{ObjectReference, ReferenceResolver, ReferenceState},
     watch::Objects,
 };
-use engine::graph::ComponentError;
-use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
-use kube::Resource;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value as Json};
 
@@ -268,7 +268,7 @@ fn part(
     global: Option<&Json>,
     reader: &ReferenceResolver<'_>,
 ) -> Result<ConfigFragment, ComponentError> {
-    let spec = common::kubernetes::spec::read::<AlertmanagerConfigSpec>(&resource.spec)?;
+    let spec = kubernetes::spec::read::<AlertmanagerConfigSpec>(&resource.spec)?;
     let (space, name) = (namespace(&resource.metadata), name(&resource.metadata));
     let own = |inner: &str| match inner {
         "" => String::new(),
@@ -398,10 +398,9 @@ fn written(value: &impl Serialize) -> Result<Json, ComponentError> {
 
 #[cfg(test)]
 mod tests {
-    use common::kubernetes::references::ReferenceError;
+    use kubernetes::{references::ReferenceError, watch::key};
     use std::sync::Arc;
 
-    use common::kubernetes::watch::key;
     use serde_json::json;
     use syntax::Secret;
 

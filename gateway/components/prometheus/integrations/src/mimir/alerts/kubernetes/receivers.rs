@@ -1,8 +1,8 @@
 //! Converts receivers to Alertmanager's format: field names become snake case, with a few
 //! exceptions, and secret references are inlined.
 
-use common::kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey};
 use engine::graph::{ComponentError, ErrorContext};
+use kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 

@@ -1,19 +1,12 @@
 //! Classifies the errors of an upload by their code.
 
 use engine::{delivery::DeliveryVerdict, net::client::BackendResponse};
-use serde::Deserialize;
+use otelcol_shared::s3::ErrorResponse;
 
 use crate::{
     http_client::{check_request_status, describe_response},
     outcomes::{busy, deferred},
 };
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ErrorResponse {
-    pub(crate) code: String,
-    pub(crate) message: String,
-}
 
 /// `is_routed` is whether the data selects the bucket or the key, so that other uploads can succeed.
 pub(crate) fn check_upload(

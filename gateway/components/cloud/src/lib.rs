@@ -1,0 +1,7 @@
+//! Credentials and API clients for AWS, Azure and Google Cloud.
+
+pub mod api_request;
+pub mod azure;
+pub mod cloud_api;
+pub mod google;
+pub mod sigv4;

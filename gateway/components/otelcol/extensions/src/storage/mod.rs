@@ -1,0 +1,3 @@
+//! The `otelcol.storage.*` components.
+
+pub mod file;
