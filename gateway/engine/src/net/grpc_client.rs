@@ -22,7 +22,6 @@ use tonic::Status;
 use super::{
     client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
-    failures::is_grpc_server_specific,
     forwarding::ReceiverFeatures,
     grpc,
     parts::BufferChain,
@@ -299,6 +298,20 @@ impl Body for GrpcRequestBody {
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(self.0.remaining() as u64)
     }
+}
+
+/// Whether a status may be specific to this server, so that another replica could succeed.
+fn is_grpc_server_specific(code: Code) -> bool {
+    matches!(
+        code,
+        Code::Unavailable
+            | Code::Internal
+            | Code::Unknown
+            | Code::Unimplemented
+            | Code::NotFound
+            | Code::Unauthenticated
+            | Code::PermissionDenied
+    )
 }
 
 #[cfg(test)]

@@ -1,18 +1,15 @@
-//! Sockets, TLS, HTTP and gRPC framing, shared by receivers, exporters and the admin server. This
-//! module depends on batches, but not on components.
+//! Listeners, HTTP servers and gRPC framing, shared by receivers, exporters and the admin server.
+//! TLS and the HTTP client come from [`transport`]. This module depends on batches, but not on
+//! components.
 
 pub mod accept;
 pub mod activity;
 pub mod admin_auth;
 pub mod body;
-pub mod client;
-pub mod client_certificates;
 mod connection_metrics;
 mod cork;
 pub mod cors;
 pub mod credential;
-pub mod dial;
-mod failures;
 pub mod forwarding;
 pub mod grpc;
 pub mod grpc_client;
@@ -25,36 +22,25 @@ mod large_frames;
 mod lifetime;
 mod linger;
 pub mod listener;
-mod no_response;
 mod parts;
 pub mod peers;
-mod pem;
 pub mod pings;
-pub mod pinned;
-mod pool;
-pub mod proxy;
 mod read_ahead;
 mod reading;
 pub mod reservation;
-mod resolver;
 pub mod response;
-pub mod revocable_stream;
-mod revocation;
 pub mod server;
 mod service;
-mod signatures;
 mod subtasks;
 pub mod tenant;
-pub mod tls;
-mod tls_error;
 pub mod tonic_adapter;
-mod trust;
-pub mod upload;
-pub mod url;
-pub mod verified_client;
-mod x509;
 
 pub use admin_auth::AdminAuth;
 pub use listener::{ListenAddress, Listener, ListenerRegistry};
-pub use resolver::{DnsResolver, names_of, resolver, services};
 pub use server::ServerConfig;
+pub use transport::{
+    client, dial, proxy,
+    resolver::{DnsResolver, names_of, resolver, services},
+    tls::{self, client_certificates, pinned, revocable_stream, verified_client},
+    upload, url,
+};

@@ -23,12 +23,12 @@ use tokio::{
     net::lookup_host,
     time::{Instant, timeout},
 };
+use transport::failures::FailureCounter;
 
 use super::{
     client::{HEADER_BYTES_MAX, NoResponseError},
     cork::CorkedStream,
     dial::{self, Dialer},
-    failures::FailureCounter,
     grpc_client::GrpcRequestBody,
     parts::BufferRegistry,
     subtasks::{SubtaskExecutor, Subtasks},

@@ -6,12 +6,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use cookies::CookieJar;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 
 use super::{
+    cookies::CookieJar,
     dial::{self, Dialer},
     pool::ConnectionPool,
     url::{UrlCredentials, without_account},
@@ -27,7 +27,7 @@ pub const USER_AGENT: &str = concat!("Corten/", env!("CARGO_PKG_VERSION"));
 pub const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum size of the response headers. Servers commonly allow 8 to 16 KiB in a request.
-pub(super) const HEADER_BYTES_MAX: u32 = 64 << 10;
+pub const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Connection settings of a client.
 #[derive(Debug)]

@@ -24,7 +24,6 @@ use hyper_util::{
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, InvalidMessage, pki_types::ServerName,
 };
-use tls_eof::EofStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader, BufWriter, ReadBuf},
     net::lookup_host,
@@ -35,9 +34,9 @@ use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use super::{
+    AnyError,
     proxy::{ProxyConfig, ProxyServer},
-    service::AnyError,
-    tls::{ClientTls, TlsError},
+    tls::{ClientTls, TlsError, eof::EofStream},
     upload::{MonitoredSocket, UploadProgress},
     url::{bare, with_port},
 };

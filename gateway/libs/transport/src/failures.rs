@@ -10,7 +10,6 @@ use std::sync::{
 };
 
 use http::StatusCode;
-use tonic::Code;
 
 /// Consecutive failures after which a connection is replaced. One can be chance, and each one costs
 /// the caller a backoff.
@@ -18,15 +17,15 @@ const FAILURES_MAX: u32 = 2;
 
 /// The number of consecutive failures on a connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FailureCounter(Arc<AtomicU32>);
+pub struct FailureCounter(Arc<AtomicU32>);
 
 /// A request in flight on a multiplexed connection. Dropping it without a response counts as a
 /// failure.
-pub(super) struct RequestAttempt(Option<FailureCounter>);
+pub struct RequestAttempt(Option<FailureCounter>);
 
 impl FailureCounter {
     /// Records a response.
-    pub(super) fn count(&self, is_failure: bool) {
+    pub fn count(&self, is_failure: bool) {
         if is_failure {
             _ = self.0.fetch_add(1, Ordering::Relaxed)
         } else {
@@ -35,19 +34,19 @@ impl FailureCounter {
     }
 
     /// Starts tracking a request.
-    pub(super) fn attempt(&self) -> RequestAttempt {
+    pub fn attempt(&self) -> RequestAttempt {
         RequestAttempt(Some(self.clone()))
     }
 
     /// Whether the connection must not be used again.
-    pub(super) fn are_too_many(&self) -> bool {
+    pub fn are_too_many(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= FAILURES_MAX
     }
 }
 
 impl RequestAttempt {
     /// Records that a response arrived, regardless of its status.
-    pub(super) fn complete(mut self) {
+    pub fn complete(mut self) {
         self.0 = None;
     }
 }
@@ -74,18 +73,4 @@ pub(super) fn is_server_specific(status: StatusCode) -> bool {
                 | StatusCode::GONE
                 | StatusCode::MISDIRECTED_REQUEST
         )
-}
-
-/// Like [`is_server_specific`], for a gRPC status.
-pub(super) fn is_grpc_server_specific(code: Code) -> bool {
-    matches!(
-        code,
-        Code::Unavailable
-            | Code::Internal
-            | Code::Unknown
-            | Code::Unimplemented
-            | Code::NotFound
-            | Code::Unauthenticated
-            | Code::PermissionDenied
-    )
 }

@@ -54,7 +54,7 @@ pub enum NoResponseError {
 }
 
 impl NoResponseError {
-    pub(super) fn invalid_request(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+    pub fn invalid_request(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::InvalidRequest(Arc::from(error.into()))
     }
 

@@ -3,6 +3,18 @@
 //! After the reload interval, the next connection reads changed files again, so no watcher is
 //! needed. If that fails, a warning is logged and the previous certificate stays in use.
 
+pub mod client_certificates;
+pub mod eof;
+mod error;
+mod pem;
+pub mod pinned;
+pub mod revocable_stream;
+mod revocation;
+mod signatures;
+mod trust;
+pub mod verified_client;
+mod x509;
+
 use std::{
     fmt,
     path::{Path, PathBuf},
@@ -23,16 +35,16 @@ use rustls::{
 };
 use tokio::time::Instant;
 
-use super::{
+use self::{
     client_certificates::ClientCertificates,
     pem::FileStamp,
     trust::{TrustedRoots, add, add_system},
     verified_client::VerifiedClient,
     x509::CertificateParts,
 };
-pub use super::{
+pub use self::{
+    error::TlsError,
     pem::{PemError, PemSource},
-    tls_error::TlsError,
 };
 
 /// How often a server that verifies clients checks its files, so that a revocation applies promptly.
@@ -72,9 +84,9 @@ impl TlsSettings {
 
 /// A server's configuration for one version of its files.
 #[derive(Debug)]
-pub(super) struct LoadedServerTls {
-    pub(super) config: Arc<ServerConfig>,
-    pub(super) verifier: Option<Arc<dyn ClientCertVerifier>>,
+struct LoadedServerTls {
+    config: Arc<ServerConfig>,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// The TLS configuration of a server. Cheap to clone.
@@ -137,7 +149,7 @@ impl ServerTls {
     }
 
     /// Wraps a configuration that is never reloaded.
-    pub(super) fn fixed(config: ServerConfig) -> Self {
+    fn fixed(config: ServerConfig) -> Self {
         Self {
             config: Arc::new(ReloadingConfig::fixed(LoadedServerTls {
                 config: Arc::new(config),
@@ -161,7 +173,7 @@ impl ServerTls {
         self.loaded().config.clone()
     }
 
-    pub(super) fn loaded(&self) -> Arc<LoadedServerTls> {
+    fn loaded(&self) -> Arc<LoadedServerTls> {
         self.config.get()
     }
 }
@@ -249,7 +261,7 @@ impl ClientTls {
     }
 
     /// Wraps a configuration that is never reloaded.
-    pub(super) fn fixed(config: ClientConfig) -> Self {
+    pub fn fixed(config: ClientConfig) -> Self {
         Self {
             loaded: OnceLock::from(ReloadingConfig::fixed(config)),
             settings: TlsSettings::default(),

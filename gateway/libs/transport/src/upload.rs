@@ -33,7 +33,8 @@ impl UploadProgress {
         self.is_enabled.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
+    /// Whether sockets are tuned for a wide-area link.
+    pub fn is_enabled(&self) -> bool {
         self.is_enabled.load(Ordering::Relaxed)
     }
 
@@ -42,7 +43,8 @@ impl UploadProgress {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn record(&self) {
+    /// Records that a blocked socket accepted data.
+    pub fn record(&self) {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 }

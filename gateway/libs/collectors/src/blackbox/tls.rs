@@ -27,9 +27,9 @@ use rustls::{
 };
 use serde::Deserialize;
 use syntax::Secret;
-use tls_eof::EofStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
+use transport::tls::eof::EofStream;
 use webpki::EndEntityCert;
 
 use super::{

@@ -10,10 +10,9 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::net::{
-    client_certificates::ClientCertificates,
+use crate::{
     dial,
-    tls::{ClientTls, PemSource, ServerTls, TlsSettings},
+    tls::{ClientTls, PemSource, ServerTls, TlsSettings, client_certificates::ClientCertificates},
 };
 
 fn pool(dial: dial::DialSettings) -> ConnectionPool {

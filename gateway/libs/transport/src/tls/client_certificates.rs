@@ -11,10 +11,10 @@ use rustls::{
 };
 
 use super::{
+    TlsError,
     pem::PemSource,
     revocation::RevokedCertificates,
     signatures::SignatureAlgorithms,
-    tls::TlsError,
     trust::{TrustedRoots, add, add_system},
 };
 

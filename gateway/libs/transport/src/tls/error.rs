@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use rustls::server::VerifierBuilderError;
 
-use super::{pem::PemError, service::AnyError};
+use super::pem::PemError;
+use crate::AnyError;
 
 /// Why a TLS configuration cannot be built. The message names the invalid setting or file.
 #[derive(Debug, thiserror::Error)]

@@ -13,10 +13,7 @@ use rustls::{
 };
 use sha2::{Digest, Sha256};
 
-use super::{
-    signatures::SignatureAlgorithms,
-    tls::{ClientTls, ServerTls, TlsError},
-};
+use super::{ClientTls, ServerTls, TlsError, signatures::SignatureAlgorithms};
 
 /// The subject of the certificates. It is not verified.
 const SUBJECT: &str = "corten";

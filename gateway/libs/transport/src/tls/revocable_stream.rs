@@ -11,7 +11,7 @@ use rustls::{ServerConnection, pki_types::UnixTime};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::tls::{LoadedServerTls, ServerTls, ServerTlsHandle};
+use super::{LoadedServerTls, ServerTls, ServerTlsHandle};
 
 /// A server's TLS stream. After the TLS files have changed, it verifies the client's certificate
 /// again before it reads more data.
@@ -53,7 +53,8 @@ impl<S> RevocableStream<S> {
     }
 
     /// Also verifies the certificate again when the configuration in `tls` is replaced.
-    pub(super) fn following(self, tls: ServerTlsHandle) -> Self {
+    #[must_use]
+    pub fn following(self, tls: ServerTlsHandle) -> Self {
         Self { tls, ..self }
     }
 

@@ -11,7 +11,8 @@ use std::{
 
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, pem::PemObject};
 
-use super::{pem::PemSource, service::AnyError, tls::TlsError};
+use super::{TlsError, pem::PemSource};
+use crate::AnyError;
 
 /// The serial numbers of revoked certificates, by the name of their issuer.
 #[derive(Debug, Default)]

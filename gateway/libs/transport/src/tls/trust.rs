@@ -22,8 +22,8 @@ use rustls::{
 };
 
 use super::{
-    pem::PemSource, revocation::RevokedCertificates, signatures::SignatureAlgorithms,
-    tls::TlsError, x509::CertificateParts,
+    TlsError, pem::PemSource, revocation::RevokedCertificates, signatures::SignatureAlgorithms,
+    x509::CertificateParts,
 };
 
 /// A set of trusted CAs.
@@ -287,9 +287,9 @@ mod tests {
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;
-    use crate::net::{
+    use crate::tls::{
+        ClientTls, ServerTls, TlsSettings,
         client_certificates::ClientCertificates,
-        tls::{ClientTls, ServerTls, TlsSettings},
         x509::tests::{Issuer, issuer, to_v1},
     };
 

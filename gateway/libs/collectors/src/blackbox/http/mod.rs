@@ -9,13 +9,13 @@ mod settings;
 use std::{fs, io, net::SocketAddr, time::SystemTime};
 
 use bytes::Bytes;
-use cookies::CookieJar;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
 };
 use http_body_util::Full;
 use hyper::body::{Body as _, Incoming};
 use tokio::time::Instant;
+use transport::cookies::CookieJar;
 use url::Url;
 
 pub(super) use settings::HttpSettings;
