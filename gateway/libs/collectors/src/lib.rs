@@ -48,7 +48,6 @@ pub mod squid;
 pub mod statsd;
 pub mod unix;
 pub mod web;
-mod x509;
 
 pub use sql::error::{ConnectError, QueryError};
 

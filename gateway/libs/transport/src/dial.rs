@@ -130,7 +130,7 @@ enum ConnectError {
     TlsConfig(Box<TlsError>),
     #[error("{0:?} is not a valid TLS server name")]
     InvalidServerName(String),
-    #[error("TLS handshake: {}", explain(.0))]
+    #[error("TLS handshake: {}", explain_handshake_error(.0))]
     Handshake(#[source] io::Error),
     #[error("the URL has no host")]
     ProxyWithoutHost,
@@ -427,7 +427,7 @@ async fn encrypt(
 }
 
 /// Formats a handshake error, with advice if the cause is known.
-fn explain(error: &io::Error) -> String {
+pub fn explain_handshake_error(error: &io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     let advice = match cause {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
@@ -553,6 +553,6 @@ mod tests {
     #[test]
     fn handshake_failure_names_unsupported_cipher_suites() {
         let alert = rustls::Error::AlertReceived(AlertDescription::HandshakeFailure);
-        assert!(explain(&io::Error::other(alert)).contains("CBC cipher suites"));
+        assert!(explain_handshake_error(&io::Error::other(alert)).contains("CBC cipher suites"));
     }
 }

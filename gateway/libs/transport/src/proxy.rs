@@ -60,7 +60,8 @@ impl ProxyConfig {
         Self::from_variables(|name| std::env::var(name).ok())
     }
 
-    fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+    /// Like [`from_environment`](Self::from_environment), with a lookup for the variables.
+    pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let value = |name: &str| {
             let candidates = [name.to_owned(), name.to_ascii_lowercase()];
             let mut candidates = candidates.iter().filter_map(|name| variable(name));
@@ -322,9 +323,9 @@ mod tests {
             ("NO_PROXY", "inside.example"),
         ];
         let of = |names: &[&str]| {
-            ProxyConfig::from_variables(|rule_port| {
+            ProxyConfig::from_variables(|wanted| {
                 let mut parsed = variables.iter().filter(|(name, _)| names.contains(name));
-                let parsed = parsed.find(|(name, _)| *name == rule_port);
+                let parsed = parsed.find(|(name, _)| *name == wanted);
                 parsed.map(|(_, value)| (*value).to_owned())
             })
         };

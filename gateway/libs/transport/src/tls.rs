@@ -10,6 +10,7 @@ mod pem;
 pub mod pinned;
 pub mod revocable_stream;
 mod revocation;
+mod server_verifier;
 mod signatures;
 mod trust;
 pub mod verified_client;
@@ -24,11 +25,10 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, ServerConfig, SignatureScheme,
-    SupportedCipherSuite, SupportedProtocolVersion,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    ClientConfig, Error, InconsistentKeys, ServerConfig, SupportedCipherSuite,
+    SupportedProtocolVersion,
     crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer},
     server::danger::ClientCertVerifier,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
@@ -36,15 +36,14 @@ use rustls::{
 use tokio::time::Instant;
 
 use self::{
-    client_certificates::ClientCertificates,
-    pem::FileStamp,
-    trust::{TrustedRoots, add, add_system},
-    verified_client::VerifiedClient,
+    client_certificates::ClientCertificates, pem::FileStamp, verified_client::VerifiedClient,
     x509::CertificateParts,
 };
 pub use self::{
     error::TlsError,
     pem::{PemError, PemSource},
+    server_verifier::{ServerVerifier, VerifyMode},
+    trust::TrustedRoots,
 };
 
 /// How often a server that verifies clients checks its files, so that a revocation applies promptly.
@@ -425,9 +424,9 @@ fn server_config(
     crl_file: Option<&Path>,
     protocols: &[&str],
 ) -> Result<LoadedServerTls, TlsError> {
-    let provider = Arc::new(provider(settings)?);
+    let provider = Arc::new(build_provider(settings)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&versions(settings)?)
+        .with_protocol_versions(&select_versions(settings)?)
         .map_err(TlsError::IncompatibleSuites)?;
 
     if let Some(ca) = &settings.ca {
@@ -439,9 +438,9 @@ fn server_config(
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
 
-    let own_identity = identity(settings, &provider)?.ok_or(TlsError::NoServerCertificate)?;
+    let own_identity = load_configured_identity(settings)?.ok_or(TlsError::NoServerCertificate)?;
     let mut config = builder.with_cert_resolver(own_identity);
-    config.alpn_protocols = alpn(protocols);
+    config.alpn_protocols = encode_alpn(protocols);
     Ok(LoadedServerTls {
         config: Arc::new(config),
         verifier,
@@ -453,100 +452,96 @@ fn client_config(
     skip_verify: bool,
     protocols: &[&str],
 ) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(provider(settings)?);
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&versions(settings)?)
+    let provider = Arc::new(build_provider(settings)?);
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&select_versions(settings)?)
         .map_err(TlsError::IncompatibleSuites)?;
 
-    let own_identity = identity(settings, &provider)?;
-    let builder = if skip_verify {
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AcceptAnyServerVerifier(schemes(&provider))))
-    } else {
-        let verifier = trusted(settings)?
-            .of_servers(provider)
-            .map_err(TlsError::ServerVerifier)?;
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(verifier)
+    let own_identity = load_configured_identity(settings)?;
+    let mode = match &settings.ca {
+        _ if skip_verify => VerifyMode::Skip,
+        Some(ca) if settings.system_ca => {
+            VerifyMode::Full(TrustedRoots::from_pem(ca)?.with_system())
+        }
+        Some(ca) => VerifyMode::Full(TrustedRoots::from_pem(ca)?),
+        None => VerifyMode::Full(TrustedRoots::system()?),
     };
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(mode)));
 
     let mut config = match own_identity {
         None => builder.with_no_client_auth(),
         Some(own_identity) => builder.with_client_cert_resolver(own_identity),
     };
-    config.alpn_protocols = alpn(protocols);
+    config.alpn_protocols = encode_alpn(protocols);
     Ok(config)
 }
 
-fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
+fn encode_alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
     protocols
         .iter()
         .map(|name| name.as_bytes().to_vec())
         .collect()
 }
 
-fn trusted(settings: &TlsSettings) -> Result<TrustedRoots, TlsError> {
-    let mut trusted = TrustedRoots::empty();
-    if let Some(ca) = &settings.ca {
-        add(&mut trusted, ca)?;
-    }
-    if settings.ca.is_none() || settings.system_ca {
-        add_system(&mut trusted)?;
-    }
-    Ok(trusted)
-}
-
 /// Loads the certificate and its key, if they are configured.
-fn identity(
+fn load_configured_identity(
     settings: &TlsSettings,
-    provider: &CryptoProvider,
 ) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
     match (&settings.certificate, &settings.key) {
         (None, None) => Ok(None),
         (Some(_), None) => Err(TlsError::MissingKey),
         (None, Some(_)) => Err(TlsError::MissingCertificate),
-        (Some(certificate), Some(key)) => {
-            let own_identity = certified(certificate.certificates()?, key.key()?, provider);
-            let own_identity = own_identity.map_err(|source| TlsError::KeyPair {
-                certificate: certificate.origin(),
-                key: key.origin(),
-                source,
-            })?;
-            Ok(Some(Arc::new(own_identity.into())))
-        }
+        (Some(certificate), Some(key)) => load_identity(certificate, key).map(Some),
     }
 }
 
-/// Pairs a certificate chain with its key, and checks that they match.
-fn certified(
+/// Loads a certificate chain of any X.509 version and its key.
+///
+/// # Errors
+/// If either cannot be read, or they do not match.
+pub fn load_identity(
+    certificate: &PemSource,
+    key: &PemSource,
+) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let identity = pair_with_key(certificate.certificates()?, key.key()?).map_err(|source| {
+        TlsError::KeyPair {
+            certificate: certificate.origin(),
+            key: key.origin(),
+            source,
+        }
+    })?;
+    Ok(Arc::new(identity.into()))
+}
+
+/// Compares the keys itself, because rustls cannot parse X.509 v1 certificates.
+fn pair_with_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    provider: &CryptoProvider,
 ) -> Result<CertifiedKey, Error> {
-    let key = provider.key_provider.load_private_key(key)?;
-    let matches_key =
-        |legacy: &CertificateParts<'_>| key.public_key().is_none_or(|key| key == legacy.key());
-    // rustls skips this check for X.509 v1 certificates, which it cannot parse.
-    let legacy = chain.first().and_then(CertificateParts::parse);
-    let legacy = legacy
-        .filter(|parts| parts.is_v1)
-        .map(|legacy| matches_key(&legacy));
+    let key = aws_lc_rs::default_provider()
+        .key_provider
+        .load_private_key(key)?;
+    let is_matching = chain
+        .first()
+        .and_then(CertificateParts::parse)
+        .map(|leaf| key.public_key().is_none_or(|public| public == leaf.key()));
 
     let certified = CertifiedKey::new(chain, key);
-    match (legacy, certified.keys_match()) {
-        (Some(true), _)
-        | (None, Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown))) => Ok(certified),
-        (Some(false), _) => Err(InconsistentKeys::KeyMismatch.into()),
-        (None, Err(error)) => Err(error),
+    match is_matching {
+        Some(true) => Ok(certified),
+        Some(false) => Err(InconsistentKeys::KeyMismatch.into()),
+        None => certified.keys_match().map(|()| certified),
     }
 }
 
-fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+fn select_versions(
+    settings: &TlsSettings,
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     // Versions before 1.2 are not supported, so a lower minimum is always satisfied.
-    let min = version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
-    let max = version("max_version", &settings.max_version, NEWEST)?;
+    let min = parse_version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
+    let max = parse_version("max_version", &settings.max_version, NEWEST)?;
     if max < OLDEST {
         return Err(TlsError::InsecureMaxVersion(settings.max_version.clone()));
     }
@@ -617,7 +612,7 @@ fn is_weak(suite: &str) -> bool {
 const UNKNOWN_CURVE: &str = "P521";
 
 /// The minor number of a TLS version.
-fn version(argument: &'static str, name: &str, default: u8) -> Result<u8, TlsError> {
+fn parse_version(argument: &'static str, name: &str, default: u8) -> Result<u8, TlsError> {
     match name.strip_prefix("TLS ").unwrap_or(name) {
         "" => Ok(default),
         "1.0" | "TLS10" => Ok(0),
@@ -638,7 +633,7 @@ pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
 }
 
-fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
+fn build_provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         let mut suites = provider.cipher_suites.clone();
@@ -646,7 +641,7 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
             .cipher_suites
             .iter()
             .filter(|name| !is_weak(name))
-            .map(|name| suite(&suites, name));
+            .map(|name| find_cipher_suite(&suites, name));
         let named: Vec<_> = named.collect::<Result<_, _>>()?;
         // As in Go, only TLS 1.2 suites are configurable.
         suites.retain(|suite| suite.tls13().is_some() || named.contains(&suite.suite()));
@@ -655,14 +650,19 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
 
     let curves = settings.curves.iter();
     let curves = curves.filter(|name| *name != UNKNOWN_CURVE);
-    let groups: Vec<_> = curves.map(|name| group(name)).collect::<Result<_, _>>()?;
+    let groups: Vec<_> = curves
+        .map(|name| find_curve(name))
+        .collect::<Result<_, _>>()?;
     if !groups.is_empty() {
         provider.kx_groups = groups;
     }
     Ok(provider)
 }
 
-fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherSuite, TlsError> {
+fn find_cipher_suite(
+    offered: &[SupportedCipherSuite],
+    name: &str,
+) -> Result<rustls::CipherSuite, TlsError> {
     // rustls writes TLS13_AES_128_GCM_SHA256 where the standard and Go write TLS_AES_....
     let matches = |suite: &&SupportedCipherSuite| {
         let suite_name = format!("{:?}", suite.suite());
@@ -682,64 +682,12 @@ fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherS
         })
 }
 
-fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
+fn find_curve(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
     match name {
         "X25519" => Ok(aws_lc_rs::kx_group::X25519),
         "P256" => Ok(aws_lc_rs::kx_group::SECP256R1),
         "P384" => Ok(aws_lc_rs::kx_group::SECP384R1),
         _ => Err(TlsError::UnsupportedCurve(name.to_owned())),
-    }
-}
-
-/// Accepts every server. The handshake signature is not verified either: an attacker could present
-/// any certificate anyway, and old devices use keys that rustls cannot verify.
-#[derive(Debug)]
-struct AcceptAnyServerVerifier(Vec<SignatureScheme>);
-
-/// All signature schemes that a server's certificate may require.
-fn schemes(provider: &CryptoProvider) -> Vec<SignatureScheme> {
-    let mut schemes = provider
-        .signature_verification_algorithms
-        .supported_schemes();
-    schemes.extend([
-        SignatureScheme::ECDSA_SHA1_Legacy,
-        SignatureScheme::RSA_PKCS1_SHA1,
-    ]);
-    schemes
-}
-
-impl ServerCertVerifier for AcceptAnyServerVerifier {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _certificate: &CertificateDer<'_>,
-        _signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _message: &[u8],
-        _certificate: &CertificateDer<'_>,
-        _signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.clone()
     }
 }
 
@@ -839,7 +787,7 @@ mod tests {
         let mut chosen = settings();
         chosen.cipher_suites = vec!["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".into()];
         chosen.curves = vec!["P384".into(), "X25519".into()];
-        let provider = provider(&chosen).unwrap();
+        let provider = build_provider(&chosen).unwrap();
         let of_12 = provider
             .cipher_suites
             .iter()

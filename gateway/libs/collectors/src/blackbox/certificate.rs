@@ -31,7 +31,7 @@ pub(super) const VERSION: ProbeGauge =
 const NO_TIME: f64 = -62_135_596_800.0;
 
 /// Returns the validity period of a certificate, as Unix times.
-pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
+fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let validity = parsed.validity();
     Some((
@@ -126,19 +126,6 @@ fn encoded(text: &[u8]) -> String {
         long => format!("82{long:04x}"),
     };
     format!("{tag:02x}{length}{}", HEXLOWER.encode(text))
-}
-
-/// Whether the certificate has a wildcard name, such as `*.lan`, that matches `name`.
-pub(super) fn covers(certificate: &CertificateDer<'_>, name: &str) -> bool {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
-        return false;
-    };
-    let domain = name.split_once('.').map(|(_, domain)| domain);
-    let is_meant = |known: &str| {
-        let known = known.strip_prefix("*.");
-        known.is_some_and(|known| domain.is_some_and(|domain| domain.eq_ignore_ascii_case(known)))
-    };
-    names(&parsed).into_iter().any(is_meant)
 }
 
 /// The DNS subject alternative names of a certificate.

@@ -234,9 +234,11 @@ fn plain(text: String, kind: &Type) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use rcgen::{KeyPair, PublicKeyData, SigningKey};
     use rustls::{
         ServerConfig, SupportedProtocolVersion,
         crypto::aws_lc_rs::default_provider,
+        sign::SingleCertAndKey,
         version::{TLS12, TLS13},
     };
     use tokio::{
@@ -244,9 +246,43 @@ mod tests {
         net::TcpListener,
     };
     use tokio_rustls::TlsAcceptor;
+    use transport::tls::{PemSource, load_identity};
 
     use super::*;
-    use crate::x509;
+
+    const ECDSA_WITH_SHA256: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
+
+    fn encode_der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+        let content = parts.concat();
+        let length = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+            [0, low @ ..0x80] => vec![low],
+            [0, low] => vec![0x81, low],
+            [high, low] => vec![0x82, high, low],
+        };
+        [vec![tag], length, content].concat()
+    }
+
+    /// Creates an X.509 version 1 certificate with its key.
+    fn version_1_identity() -> Arc<SingleCertAndKey> {
+        let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let (_, parsed) = x509_parser::parse_x509_certificate(ca.cert.der()).unwrap();
+        let name = parsed.subject().as_raw();
+        let validity = encode_der(0x30, &[b"\x17\x0d200101000000Z\x17\x0d490101000000Z"]);
+        let public = key.subject_public_key_info();
+        let serial = b"\x02\x01\x01";
+        let body = encode_der(
+            0x30,
+            &[serial, ECDSA_WITH_SHA256, name, &validity, name, &public],
+        );
+        let signature = encode_der(0x03, &[&[0], &ca.signing_key.sign(&body).unwrap()]);
+        let certificate = encode_der(0x30, &[&body, ECDSA_WITH_SHA256, &signature]);
+
+        let certificate = data_encoding::BASE64.encode(&certificate);
+        let pem =
+            format!("-----BEGIN CERTIFICATE-----\n{certificate}\n-----END CERTIFICATE-----\n");
+        load_identity(&PemSource::Text(pem), &PemSource::Text(key.serialize_pem())).unwrap()
+    }
 
     /// Reads the rest of a startup message and responds with a fatal error.
     async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, length: u32, error: &str) {
@@ -265,13 +301,11 @@ mod tests {
 
     /// Logs in to a server with a version 1 certificate that rejects every client, and returns the error.
     async fn login_error(mode: &str, version: &'static SupportedProtocolVersion) -> String {
-        let (_, certificate, key) = x509::testing::version_1();
-        let identity = x509::client_identity(vec![certificate], key, &default_provider()).unwrap();
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[version])
             .unwrap()
             .with_no_client_auth()
-            .with_cert_resolver(identity);
+            .with_cert_resolver(version_1_identity());
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -7,15 +7,15 @@ use rustls::{
     client::danger::HandshakeSignatureValid,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, UnixTime},
-    server::danger::{ClientCertVerified, ClientCertVerifier},
+    server::{
+        WebPkiClientVerifier,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
 };
 
 use super::{
-    TlsError,
-    pem::PemSource,
-    revocation::RevokedCertificates,
-    signatures::SignatureAlgorithms,
-    trust::{TrustedRoots, add, add_system},
+    TlsError, pem::PemSource, revocation::RevokedCertificates, signatures::SignatureAlgorithms,
+    trust::TrustedRoots, x509::PeerRole,
 };
 
 /// The client certificate policy of a server.
@@ -50,36 +50,46 @@ impl ClientCertificates {
             return Err(TlsError::RevocationWithoutVerification);
         }
 
-        let mut trusted = TrustedRoots::empty();
         match self {
             Self::Unasked => Ok(None),
             Self::Unchecked { required, hints } => {
-                if let Some(hints) = hints {
-                    add(&mut trusted, hints)?;
-                }
+                let roots = hints.as_ref().map(TrustedRoots::from_pem).transpose()?;
                 Ok(Some(Arc::new(AcceptAnyClientVerifier {
                     signatures: SignatureAlgorithms(provider.clone()),
                     required: *required,
-                    hints: trusted.subjects(),
+                    hints: roots
+                        .map(|roots| roots.store().subjects())
+                        .unwrap_or_default(),
                 })))
             }
             Self::Checked {
                 required,
                 authorities,
             } => {
-                match authorities {
-                    Some(authorities) => add(&mut trusted, authorities)?,
-                    None => add_system(&mut trusted)?,
-                }
+                let roots = match authorities {
+                    Some(authorities) => TrustedRoots::from_pem(authorities)?,
+                    None => TrustedRoots::system()?,
+                };
                 let revoked = crl_file.map(RevokedCertificates::load).transpose()?;
-                let verifier =
-                    trusted.of_clients(provider.clone(), *required, revoked.unwrap_or_default());
-                let verifier = verifier.map_err(|source| {
+
+                let store = Arc::new(roots.store().clone());
+                let mut builder =
+                    WebPkiClientVerifier::builder_with_provider(store, provider.clone());
+                if !required {
+                    builder = builder.allow_unauthenticated();
+                }
+                let webpki = builder.build().map_err(|source| {
                     let origin = authorities.as_ref().map(PemSource::origin);
                     let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());
                     TlsError::ClientVerifier { origin, source }
                 })?;
-                Ok(Some(verifier))
+
+                Ok(Some(Arc::new(ClientVerifier {
+                    webpki,
+                    roots,
+                    revoked: revoked.unwrap_or_default(),
+                    signatures: SignatureAlgorithms(provider.clone()),
+                })))
             }
         }
     }
@@ -91,6 +101,75 @@ impl ClientCertificates {
             Self::Unchecked { hints, .. } => hints.as_ref(),
             Self::Checked { authorities, .. } => authorities.as_ref(),
         }
+    }
+}
+
+#[derive(Debug)]
+struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
+    roots: Arc<TrustedRoots>,
+    revoked: RevokedCertificates,
+    signatures: SignatureAlgorithms,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn offer_client_auth(&self) -> bool {
+        self.webpki.offer_client_auth()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.webpki.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.webpki.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if intermediates
+            .iter()
+            .chain([end_entity])
+            .any(|certificate| self.revoked.contains(certificate))
+        {
+            return Err(rustls::CertificateError::Revoked.into());
+        }
+
+        let algorithms = &self.signatures.0.signature_verification_algorithms;
+        let direct_root =
+            self.roots
+                .find_direct_root(end_entity, PeerRole::Client, algorithms, now)?;
+        if direct_root.is_some() {
+            return Ok(ClientCertVerified::assertion());
+        }
+        self.webpki
+            .verify_client_cert(end_entity, intermediates, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.tls12(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.tls13(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.signatures.schemes()
     }
 }
 

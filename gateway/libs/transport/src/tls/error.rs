@@ -41,9 +41,6 @@ pub enum TlsError {
         origin: String,
         source: rustls::Error,
     },
-    /// The CAs cannot be used to verify servers.
-    #[error(transparent)]
-    ServerVerifier(VerifierBuilderError),
     /// The CAs cannot be used to verify clients.
     #[error("cannot verify client certificates with {origin}: {source}")]
     ClientVerifier {

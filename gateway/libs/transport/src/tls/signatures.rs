@@ -11,6 +11,7 @@ use rustls::{
         verify_tls13_signature_with_raw_key,
     },
     pki_types::CertificateDer,
+    server::ParsedCertificate,
 };
 
 use super::x509::CertificateParts;
@@ -27,7 +28,7 @@ impl SignatureAlgorithms {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        let Some(legacy) = parse_v1(certificate) else {
+        let Some(legacy) = parse_unsupported(certificate) else {
             return verify_tls12_signature(message, certificate, signature, algorithms);
         };
 
@@ -48,7 +49,7 @@ impl SignatureAlgorithms {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        match parse_v1(certificate) {
+        match parse_unsupported(certificate) {
             Some(legacy) => {
                 verify_tls13_signature_with_raw_key(message, &legacy.key(), signature, algorithms)
             }
@@ -61,7 +62,10 @@ impl SignatureAlgorithms {
     }
 }
 
-/// Parses an X.509 v1 certificate, which rustls does not support.
-fn parse_v1<'a>(certificate: &'a CertificateDer<'_>) -> Option<CertificateParts<'a>> {
-    CertificateParts::parse(certificate).filter(|parts| parts.is_v1)
+/// Parses a certificate that webpki cannot parse, such as X.509 v1.
+fn parse_unsupported<'a>(certificate: &'a CertificateDer<'_>) -> Option<CertificateParts<'a>> {
+    match ParsedCertificate::try_from(certificate) {
+        Ok(_) => None,
+        Err(_) => CertificateParts::parse(certificate),
+    }
 }

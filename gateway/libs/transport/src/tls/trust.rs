@@ -1,281 +1,185 @@
-//! Certificate verification: webpki's, plus two cases that Go also accepts.
+//! Trusted CAs, and the certificates that Go accepts under them although webpki does not.
 //!
-//! The first is a peer certificate that is itself in the CA file, as `openssl req -x509` creates
-//! for a single server. The second is X.509 v1 client certificates, which `openssl x509 -req` long
-//! created by default.
+//! These are a peer certificate that is itself in the CA file, one marked `CA:TRUE`, as
+//! `openssl req -x509` creates, and X.509 v1, which `openssl x509 -req` long created by default.
 
-use std::sync::Arc;
-
-use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::CryptoProvider,
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    server::{
-        ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
+use rustls::{
+    CertificateError, Error, RootCertStore,
+    crypto::WebPkiSupportedAlgorithms,
+    pki_types::{CertificateDer, UnixTime},
+    server::ParsedCertificate,
+};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+
 use super::{
-    TlsError, pem::PemSource, revocation::RevokedCertificates, signatures::SignatureAlgorithms,
-    x509::CertificateParts,
+    TlsError,
+    pem::PemSource,
+    x509::{CertificateParts, PeerRole},
 };
 
 /// A set of trusted CAs.
 #[derive(Debug)]
-pub(super) struct TrustedRoots {
-    roots: RootCertStore,
-    /// The explicitly configured certificates, which may include the peer's own.
-    configured: Vec<CertificateDer<'static>>,
-}
-
-/// Adds the system's CAs.
-pub(super) fn add_system(trusted: &mut TrustedRoots) -> Result<(), TlsError> {
-    // Unparsable certificates are skipped, because system stores often contain some.
-    let certificates = rustls_native_certs::load_native_certs().certs;
-    trusted.roots.add_parsable_certificates(certificates);
-    if trusted.roots.is_empty() {
-        return Err(TlsError::NoSystemCa);
-    }
-    Ok(())
-}
-
-/// Adds the certificates in `ca`, of which at least one must be usable.
-pub(super) fn add(trusted: &mut TrustedRoots, ca: &PemSource) -> Result<(), TlsError> {
-    let mut added = 0;
-    let mut last_error = None;
-    for certificate in ca.certificates()? {
-        match trusted.roots.add(certificate.clone()) {
-            Ok(()) => {
-                trusted.configured.push(certificate);
-                added += 1;
-            }
-            Err(error) => last_error = Some(error),
-        }
-    }
-
-    match last_error {
-        Some(source) if added == 0 => Err(TlsError::InvalidCa {
-            origin: ca.origin(),
-            source,
-        }),
-        Some(error) => {
-            tracing::warn!("ignoring a certificate in {}: {error}", ca.origin());
-            Ok(())
-        }
-        None => Ok(()),
-    }
+pub struct TrustedRoots {
+    store: RootCertStore,
+    /// The certificate of each trust anchor in `store`, in the same order.
+    certificates: Vec<CertificateDer<'static>>,
 }
 
 impl TrustedRoots {
-    /// Returns an empty set.
-    pub(super) fn empty() -> Self {
+    /// Skips certificates that cannot be parsed, which system stores often contain.
+    pub fn new(mut certificates: Vec<CertificateDer<'static>>) -> Self {
+        let mut store = RootCertStore::empty();
+        certificates.retain(|certificate| store.add(certificate.clone()).is_ok());
         Self {
-            roots: RootCertStore::empty(),
-            configured: Vec::new(),
+            store,
+            certificates,
         }
     }
 
-    /// The subject names of the CAs.
-    pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
-        self.roots.subjects()
-    }
-
-    /// Returns a verifier for server certificates.
+    /// Loads the system's CAs. Clients share one copy while the system's store is unchanged.
     ///
     /// # Errors
-    /// If there is no CA.
-    pub(super) fn of_servers(
-        self,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
-        let builder =
-            WebPkiServerVerifier::builder_with_provider(self.roots.into(), provider.clone());
-        let webpki = builder.build()?;
-        Ok(Arc::new(ServerVerifier {
-            webpki,
-            configured: self.configured,
-            signatures: SignatureAlgorithms(provider),
-        }))
+    /// If the system has none.
+    pub fn system() -> Result<Arc<Self>, TlsError> {
+        static SHARED: Mutex<Weak<TrustedRoots>> = Mutex::new(Weak::new());
+
+        let loaded = Self::new(rustls_native_certs::load_native_certs().certs);
+        if loaded.store.is_empty() {
+            return Err(TlsError::NoSystemCa);
+        }
+
+        let mut shared = SHARED.lock();
+        let roots = shared
+            .upgrade()
+            .filter(|roots| roots.certificates == loaded.certificates)
+            .unwrap_or_else(|| Arc::new(loaded));
+        *shared = Arc::downgrade(&roots);
+        Ok(roots)
     }
 
-    /// Returns a verifier for client certificates.
+    /// Loads the certificates in `ca`.
     ///
     /// # Errors
-    /// If there is no CA.
-    pub(super) fn of_clients(
-        self,
-        provider: Arc<CryptoProvider>,
-        required: bool,
-        revoked: RevokedCertificates,
-    ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
-        let roots = Arc::new(self.roots);
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let builder = if required {
-            builder
-        } else {
-            builder.allow_unauthenticated()
-        };
-        Ok(Arc::new(ClientVerifier {
-            webpki: builder.build()?,
-            roots,
-            revoked,
-            configured: self.configured,
-            signatures: SignatureAlgorithms(provider),
-        }))
-    }
-}
-
-/// Whether a certificate is itself configured as a CA. Fails if it is expired or not yet valid.
-fn is_configured(
-    configured: &[CertificateDer<'static>],
-    presented: &CertificateDer<'_>,
-    now: UnixTime,
-) -> Result<bool, Error> {
-    if !configured.iter().any(|configured| configured == presented) {
-        return Ok(false);
-    }
-    let certificate =
-        CertificateParts::parse(presented).ok_or(rustls::CertificateError::BadEncoding)?;
-    certificate.check_time(now)?;
-    Ok(true)
-}
-
-#[derive(Debug)]
-struct ServerVerifier {
-    webpki: Arc<WebPkiServerVerifier>,
-    configured: Vec<CertificateDer<'static>>,
-    signatures: SignatureAlgorithms,
-}
-
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if is_configured(&self.configured, end_entity, now)? {
-            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-            return Ok(ServerCertVerified::assertion());
+    /// If none is usable.
+    pub fn from_pem(ca: &PemSource) -> Result<Arc<Self>, TlsError> {
+        let mut roots = Self::new(Vec::new());
+        let mut last_error = None;
+        for certificate in ca.certificates()? {
+            match roots.store.add(certificate.clone()) {
+                Ok(()) => roots.certificates.push(certificate),
+                Err(error) => last_error = Some(error),
+            }
         }
-        self.webpki
-            .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+
+        if let Some(source) = last_error {
+            let origin = ca.origin();
+            if roots.store.is_empty() {
+                return Err(TlsError::InvalidCa { origin, source });
+            }
+            tracing::warn!("ignoring a certificate in {origin}: {source}");
+        }
+        Ok(Arc::new(roots))
     }
 
-    fn verify_tls12_signature(
+    /// Returns these CAs together with the system's.
+    pub(super) fn with_system(&self) -> Arc<Self> {
+        let mut certificates = self.certificates.clone();
+        certificates.extend(rustls_native_certs::load_native_certs().certs);
+        Arc::new(Self::new(certificates))
+    }
+
+    pub(super) fn store(&self) -> &RootCertStore {
+        &self.store
+    }
+
+    /// Verifies a certificate that webpki cannot, and returns the trusted certificate that equals
+    /// or signed it. `None` leaves the decision to webpki.
+    ///
+    /// Intermediate CAs and name constraints need full path validation, so such chains are rejected.
+    pub(super) fn find_direct_root(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.tls12(message, certificate, signature)
+        leaf: &CertificateDer<'_>,
+        role: PeerRole,
+        algorithms: &WebPkiSupportedAlgorithms,
+        now: UnixTime,
+    ) -> Result<Option<&CertificateDer<'static>>, Error> {
+        let Some(parts) = CertificateParts::parse(leaf) else {
+            return Ok(None);
+        };
+        if let Some(root) = self.certificates.iter().find(|root| root[..] == leaf[..]) {
+            parts.check_time(now)?;
+            return Ok(Some(root));
+        }
+
+        if parts.is_ca() {
+            // This rejects unknown critical extensions.
+            ParsedCertificate::try_from(leaf)?;
+        } else if !parts.is_v1 {
+            return Ok(None);
+        }
+        parts.check_time(now)?;
+        parts.check_purpose(role)?;
+
+        let index = self.store.roots.iter().position(|anchor| {
+            // A v1 certificate has no alternative names to constrain.
+            (parts.is_v1 || anchor.name_constraints.is_none())
+                && parts.is_signed_by(anchor, algorithms)
+        });
+        let index = index.ok_or(CertificateError::UnknownIssuer)?;
+        Ok(Some(&self.certificates[index]))
     }
 
-    fn verify_tls13_signature(
+    /// Returns the earliest expiry in each valid chain of a server certificate.
+    pub(super) fn chain_expiries(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.tls13(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.schemes()
-    }
-}
-
-#[derive(Debug)]
-struct ClientVerifier {
-    webpki: Arc<dyn ClientCertVerifier>,
-    roots: Arc<RootCertStore>,
-    revoked: RevokedCertificates,
-    configured: Vec<CertificateDer<'static>>,
-    signatures: SignatureAlgorithms,
-}
-
-impl ClientVerifier {
-    /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
-    fn is_signed_v1(&self, presented: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let Some(legacy) = CertificateParts::parse(presented).filter(|parts| parts.is_v1) else {
-            return Ok(false);
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        algorithms: &WebPkiSupportedAlgorithms,
+        now: UnixTime,
+    ) -> Vec<i64> {
+        if let Ok(Some(root)) = self.find_direct_root(leaf, PeerRole::Server, algorithms, now) {
+            return vec![read_expiry(leaf).min(read_expiry(root))];
+        }
+        let Ok(parsed) = EndEntityCert::try_from(leaf) else {
+            return Vec::new();
         };
 
-        let algorithms = &self.signatures.0.signature_verification_algorithms;
-        let mut roots = self.roots.roots.iter();
-        if !roots.any(|root| legacy.is_signed_by(root, algorithms)) {
-            return Ok(false);
-        }
-        legacy.check_time(now)?;
-        Ok(true)
+        let anchors = &self.store.roots;
+        let expiries = RefCell::new(Vec::new());
+        let record_chain = |path: &VerifiedPath<'_>| {
+            let root_index = anchors.iter().position(|anchor| anchor == path.anchor());
+            let expiry = path
+                .intermediate_certificates()
+                .map(|intermediate| read_expiry(&intermediate.der()))
+                .chain(root_index.map(|index| read_expiry(&self.certificates[index])))
+                .fold(read_expiry(leaf), i64::min);
+            expiries.borrow_mut().push(expiry);
+
+            // Rejecting each chain makes webpki continue with the next one.
+            Err(webpki::Error::UnknownIssuer)
+        };
+
+        let _ = parsed.verify_for_usage(
+            algorithms.all,
+            anchors,
+            intermediates,
+            now,
+            KeyUsage::server_auth(),
+            None,
+            Some(&record_chain),
+        );
+        expiries.into_inner()
     }
 }
 
-impl ClientCertVerifier for ClientVerifier {
-    fn offer_client_auth(&self) -> bool {
-        self.webpki.offer_client_auth()
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.webpki.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.webpki.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        if intermediates
-            .iter()
-            .chain([end_entity])
-            .any(|certificate| self.revoked.contains(certificate))
-        {
-            return Err(rustls::CertificateError::Revoked.into());
-        }
-
-        if is_configured(&self.configured, end_entity, now)?
-            || self.is_signed_v1(end_entity, now)?
-        {
-            return Ok(ClientCertVerified::assertion());
-        }
-        self.webpki
-            .verify_client_cert(end_entity, intermediates, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.tls12(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.tls13(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.schemes()
-    }
+fn read_expiry(certificate: &CertificateDer<'_>) -> i64 {
+    CertificateParts::parse(certificate).map_or(i64::MAX, |parts| parts.not_after())
 }
 
 #[cfg(test)]
@@ -283,6 +187,7 @@ mod tests {
     use std::time::Duration;
 
     use rcgen::{CertificateParams, KeyPair};
+    use rustls::pki_types::ServerName;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -311,7 +216,7 @@ mod tests {
         (pem(&[legacy]), PemSource::Text(key.serialize_pem()))
     }
 
-    fn own(issuer: &Issuer) -> (PemSource, PemSource) {
+    fn identity_of(issuer: &Issuer) -> (PemSource, PemSource) {
         (
             pem(&[issuer.der().clone()]),
             PemSource::Text(issuer.key().serialize_pem()),
@@ -325,7 +230,7 @@ mod tests {
     ) -> TlsSettings {
         let (certificate, key) = identity.unzip();
         TlsSettings {
-            ca: ca.map(|ca| own(ca).0),
+            ca: ca.map(|ca| identity_of(ca).0),
             certificate,
             key,
             max_version: version.to_owned(),
@@ -334,7 +239,7 @@ mod tests {
     }
 
     /// Performs a handshake and exchanges one byte.
-    async fn meet(server: &ServerTls, client: &ClientTls) -> Result<(), String> {
+    async fn handshake(server: &ServerTls, client: &ClientTls) -> Result<(), String> {
         let (near, far) = tokio::io::duplex(1 << 16);
         let acceptor = TlsAcceptor::from(server.config());
         let serving = async {
@@ -346,14 +251,14 @@ mod tests {
             sent.map_err(|error| error.to_string())
         };
         let connector = TlsConnector::from(client.config().map_err(|error| error.to_string())?);
-        let asking = async {
+        let connecting = async {
             let name = ServerName::try_from("localhost").unwrap();
             let stream = connector.connect(name, near).await;
             let mut stream = stream.map_err(|error| error.to_string())?;
             let read = stream.read_u8().await;
             read.map(drop).map_err(|error| error.to_string())
         };
-        let both = async { tokio::join!(serving, asking) };
+        let both = async { tokio::join!(serving, connecting) };
         let both = tokio::time::timeout(Duration::from_secs(10), both).await;
         // The client's error has the cause; the server only sees a closed connection.
         let (served, connected) = both.unwrap();
@@ -369,10 +274,10 @@ mod tests {
             (&other, &other, "not valid for name"),
             (&ours, &other, "invalid peer certificate"),
         ] {
-            let server = settings(None, Some(own(presented)), "");
+            let server = settings(None, Some(identity_of(presented)), "");
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             let client = ClientTls::new(settings(Some(trusted), None, ""), false, &[]).unwrap();
-            let error_message = meet(&server, &client).await.err().unwrap_or_default();
+            let error_message = handshake(&server, &client).await.err().unwrap_or_default();
             assert_eq!(
                 error_message.is_empty(),
                 expected.is_empty(),
@@ -392,25 +297,71 @@ mod tests {
         for version in ["1.2", "1.3"] {
             let clients = ClientCertificates::Checked {
                 required: true,
-                authorities: Some(own(&ours).0),
+                authorities: Some(identity_of(&ours).0),
             };
-            let server = settings(None, Some(own(&ours)), version);
+            let server = settings(None, Some(identity_of(&ours)), version);
             let server = ServerTls::new(server, clients, &[]).unwrap();
-            for (signer, is_let_in) in [(&ours, true), (&other, false)] {
+            for (signer, is_accepted) in [(&ours, true), (&other, false)] {
                 let client = settings(Some(&ours), Some(issue_v1(signer)), version);
                 let client = ClientTls::new(client, false, &[]).unwrap();
-                let met = meet(&server, &client).await;
-                assert_eq!(met.is_ok(), is_let_in, "{version}: {met:?}");
+                let result = handshake(&server, &client).await;
+                assert_eq!(result.is_ok(), is_accepted, "{version}: {result:?}");
             }
             // A v1 server certificate is only accepted without verification.
             let server = settings(None, Some(issue_v1(&ours)), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             for skips in [true, false] {
                 let client = ClientTls::new(settings(Some(&ours), None, version), skips, &[]);
-                let met = meet(&server, &client.unwrap()).await;
-                assert_eq!(met.is_ok(), skips, "{version}: {met:?}");
+                let result = handshake(&server, &client.unwrap()).await;
+                assert_eq!(result.is_ok(), skips, "{version}: {result:?}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn client_certificate_marked_as_ca_needs_a_trusted_issuer_and_client_usage() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+        let trusted = issuer("localhost");
+        let untrusted = issuer("localhost");
+        let clients = ClientCertificates::Checked {
+            required: true,
+            authorities: Some(identity_of(&trusted).0),
+        };
+        let server = settings(None, Some(identity_of(&trusted)), "");
+        let server = ServerTls::new(server, clients, &[]).unwrap();
+
+        for (signer, usage, is_accepted) in [
+            (&trusted, ClientAuth, true),
+            (&trusted, ServerAuth, false),
+            (&untrusted, ClientAuth, false),
+        ] {
+            let mut params = CertificateParams::new(vec!["agent".to_owned()]).unwrap();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params.extended_key_usages = vec![usage];
+            let key = KeyPair::generate().unwrap();
+            let leaf = params.signed_by(&key, signer).unwrap();
+            let identity = (
+                PemSource::Text(leaf.pem()),
+                PemSource::Text(key.serialize_pem()),
+            );
+
+            let client = settings(Some(&trusted), Some(identity), "");
+            let client = ClientTls::new(client, false, &[]).unwrap();
+            let result = handshake(&server, &client).await;
+            assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+        }
+    }
+
+    #[test]
+    fn v1_certificate_needs_the_matching_key() {
+        let ca = issuer("ca");
+        let (certificate, key) = issue_v1(&ca);
+        let (_, other_key) = issue_v1(&ca);
+
+        crate::tls::load_identity(&certificate, &key).unwrap();
+        let error = crate::tls::load_identity(&certificate, &other_key).unwrap_err();
+        assert!(error.to_string().contains("KeyMismatch"), "{error}");
     }
 
     #[tokio::test]
@@ -430,7 +381,7 @@ mod tests {
             let server = settings(None, Some(identity), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             let client = ClientTls::new(settings(Some(&ca), None, version), false, &[]).unwrap();
-            assert_eq!(meet(&server, &client).await, Ok(()), "{version}");
+            assert_eq!(handshake(&server, &client).await, Ok(()), "{version}");
         }
     }
 }

@@ -11,10 +11,17 @@ use rustls::{
 };
 use x509_parser::{
     asn1_rs::{Any, BitString, FromDer as _, Oid},
-    certificate::{X509Certificate, X509CertificateParser},
-    nom::Parser as _,
+    certificate::X509Certificate,
+    extensions::GeneralName,
     x509::{AlgorithmIdentifier, X509Version},
 };
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PeerRole {
+    Server,
+    Client,
+}
 
 /// A parsed certificate.
 #[derive(Debug)]
@@ -27,8 +34,7 @@ pub(super) struct CertificateParts<'a> {
 impl<'a> CertificateParts<'a> {
     /// Parses a certificate, or returns `None` if it is malformed.
     pub(super) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
-        let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
-        let (_, parsed) = parser.parse(certificate.as_ref()).ok()?;
+        let (_, parsed) = X509Certificate::from_der(certificate.as_ref()).ok()?;
         let is_v1 = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
         Some(Self { parsed, is_v1 })
     }
@@ -49,6 +55,46 @@ impl<'a> CertificateParts<'a> {
             _ => return Ok(()),
         };
         Err(error.into())
+    }
+
+    /// The end of the validity period, as a Unix time.
+    pub(super) fn not_after(&self) -> i64 {
+        self.parsed.validity().not_after.timestamp()
+    }
+
+    /// Whether it is marked `CA:TRUE`.
+    pub(super) fn is_ca(&self) -> bool {
+        self.parsed.is_ca()
+    }
+
+    /// Checks that the extended key usage, if there is one, allows this role.
+    pub(super) fn check_purpose(&self, role: PeerRole) -> Result<(), rustls::Error> {
+        let usage = self
+            .parsed
+            .extended_key_usage()
+            .map_err(|_| rustls::CertificateError::BadEncoding)?;
+        let is_allowed = usage.is_none_or(|usage| match role {
+            PeerRole::Server => usage.value.any || usage.value.server_auth,
+            PeerRole::Client => usage.value.any || usage.value.client_auth,
+        });
+
+        if !is_allowed {
+            return Err(rustls::CertificateError::InvalidPurpose.into());
+        }
+        Ok(())
+    }
+
+    /// Whether one of its wildcard names matches `host`.
+    pub(super) fn has_wildcard_for(&self, host: &str) -> bool {
+        let Some((_, domain)) = host.trim_end_matches('.').split_once('.') else {
+            return false;
+        };
+        let Ok(Some(names)) = self.parsed.subject_alternative_name() else {
+            return false;
+        };
+
+        let wildcard = format!("*.{domain}");
+        names.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(&wildcard)))
     }
 
     /// Whether `authority` signed this certificate.

@@ -14,10 +14,7 @@ use hyper::{
     client::conn::{http1, http2},
 };
 use hyper_util::{
-    client::{
-        legacy::connect::proxy::{SocksV5, Tunnel},
-        proxy::matcher::Intercept,
-    },
+    client::legacy::connect::proxy::{SocksV5, Tunnel},
     rt::{TokioExecutor, TokioIo},
 };
 use tokio::{
@@ -26,6 +23,7 @@ use tokio::{
     time::Instant,
 };
 use tower::Service;
+use transport::proxy::ProxyServer;
 use url::Url;
 
 use super::{
@@ -90,7 +88,7 @@ pub(super) struct ProbeConnection {
     pub(super) connect: Duration,
     pub(super) tls: Duration,
     /// Set if requests go through a forward proxy instead of a tunnel.
-    forwarder: Option<Intercept>,
+    forwarder: Option<ProxyServer>,
     /// Aborted on drop.
     _driver: JoinSet<()>,
 }
@@ -116,22 +114,22 @@ impl ProbeDialer<'_> {
         let begun = Instant::now();
         let route = self.proxy.route(url)?;
         let is_secure = url.scheme() == "https";
-        let is_socks =
-            |route: &Intercept| matches!(route.uri().scheme_str(), Some("socks5" | "socks5h"));
-        let forwarder = route.clone().filter(|route| !is_secure && !is_socks(route));
+        let forwarder = route
+            .clone()
+            .filter(|route| !is_secure && !route.is_socks());
         let stream: Stream = match &route {
             None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
                 let failed = |why| ConnectionError::Proxy {
-                    proxy: route.uri().to_string(),
+                    proxy: route.address.to_string(),
                     source: Box::new(why),
                 };
-                let proxy = self.connect_proxy(route.uri()).await.map_err(failed)?;
+                let proxy = self.connect_proxy(&route.address).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
                     None => {
                         let place = place(url, addresses)?;
-                        let tunnel = self.tunnel(proxy, route, place, is_socks(route)).await;
+                        let tunnel = self.tunnel(proxy, route, place).await;
                         tunnel.map_err(failed)?
                     }
                 }
@@ -187,9 +185,8 @@ impl ProbeDialer<'_> {
     async fn tunnel(
         &self,
         proxy: Stream,
-        route: &Intercept,
+        route: &ProxyServer,
         place: Uri,
-        is_socks: bool,
     ) -> Result<Stream, ConnectionError> {
         let mut reached = Some(TokioIo::new(proxy));
         let connect_any = tower::service_fn(move |_: Uri| {
@@ -198,19 +195,22 @@ impl ProbeDialer<'_> {
                 .ok_or("the proxy connection is already in use");
             std::future::ready(reached)
         });
-        if is_socks {
-            let mut socks = SocksV5::new(route.uri().clone(), connect_any);
-            if let Some((name, password)) = route.raw_auth() {
-                socks = socks.with_auth(name.to_owned(), password.to_owned());
+        if route.is_socks() {
+            let mut socks = SocksV5::new(route.address.clone(), connect_any);
+            if let Some(credentials) = route.account() {
+                socks = socks.with_auth(
+                    credentials.name.clone(),
+                    credentials.password.expose().to_owned(),
+                );
             }
             let opened = socks.call(place).await;
             return Ok(opened
                 .map_err(|error| ConnectionError::Tunnel(error.into()))?
                 .into_inner());
         }
-        let mut tunnel = Tunnel::new(route.uri().clone(), connect_any);
-        if let Some(authorization) = route.basic_auth() {
-            tunnel = tunnel.with_auth(authorization.clone());
+        let mut tunnel = Tunnel::new(route.address.clone(), connect_any);
+        if let Some(authorization) = route.authorization() {
+            tunnel = tunnel.with_auth(authorization);
         }
         tunnel = tunnel.with_headers(self.proxy.headers()?);
         let opened = tunnel.call(place).await;
@@ -237,9 +237,9 @@ impl ProbeConnection {
         let is_whole = self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
         let uri = if is_whole { whole } else { path };
         *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
-        if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
+        if let Some(authorization) = self.forwarder.as_ref().and_then(ProxyServer::authorization) {
             let headers = request.headers_mut();
-            headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
+            headers.insert(header::PROXY_AUTHORIZATION, authorization);
         }
         let answer = match &mut self.sender {
             RequestSender::Http2(sender) => sender.send_request(request).await,
