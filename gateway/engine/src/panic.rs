@@ -3,12 +3,13 @@
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures::FutureExt;
+use transport::backoff::{Backoff, Jitter};
 
 use crate::error::ComponentError;
 
-/// The first and the longest delay before a restart.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The backoff before a failed task or component restarts.
+pub(crate) const RESTART_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(30)).with_jitter(Jitter::None);
 
 /// Runs a task, and turns its panic into an error.
 ///
@@ -29,14 +30,15 @@ pub async fn restart_on_panic<S: Clone, F: Future>(
     state: S,
     start: impl Fn(S) -> F,
 ) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = RESTART_BACKOFF;
     loop {
         let Err(error) = catch_panic(start(state.clone())).await else {
             return;
         };
-        tracing::error!(task, retry_in = ?backoff, "{error}");
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+
+        let delay = backoff.next_delay();
+        tracing::error!(task, retry_in = ?delay, "{error}");
+        tokio::time::sleep(delay).await;
     }
 }
 

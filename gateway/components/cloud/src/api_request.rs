@@ -10,6 +10,7 @@ use support::{
     response_memory::ResponseCharge,
 };
 use tokio::time::{Instant, error::Elapsed};
+use transport::backoff::Backoff;
 
 /// Maximum size of a response. The largest are Pub/Sub's, with 10 MiB of messages in base64.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -20,8 +21,8 @@ const PARSED_BYTES_MAX: u64 = 256 << 20;
 /// Number of retries, as in the Azure SDKs.
 const RETRIES_MAX: u32 = 3;
 
-/// Maximum delay before the first retry if the server specifies none. It doubles with each retry.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(400);
+/// The backoff if the server requests no delay.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(300), Duration::from_millis(1600));
 
 /// A longer `Retry-After` fails the request, so that the throttling is reported.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
@@ -113,7 +114,7 @@ fn retry_delay(outcome: &Result<Response<Bytes>, RequestError>, retries: u32) ->
         Err(RequestError::NoResponse(_) | RequestError::Body { .. }) => None,
         _ => return None,
     };
-    let backoff = (INITIAL_BACKOFF * 2_u32.pow(retries)).mul_f64(rand::random_range(0.5..1.0));
+    let backoff = BACKOFF.delay_after(retries + 1, rand::random());
     let delay = requested.unwrap_or(backoff);
     let deadline = DEADLINE.try_with(|deadline| *deadline).ok().flatten();
     let is_allowed = retries < RETRIES_MAX

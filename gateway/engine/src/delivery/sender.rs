@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::OptionFuture;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use transport::backoff::{Backoff, Jitter};
 
 use self::supervisor::ConsumerSupervisor;
 pub(super) use self::supervisor::{CROWDED_QUEUES, OpenedQueues};
@@ -50,8 +51,9 @@ pub(super) const QUEUES_MAX: usize = 40_000;
 /// How often a component looks for queues that another instance of it has opened.
 pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The initial and the maximum interval between checks of whether the destination is ready.
-const READY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
+/// The backoff between checks of a destination that is not ready.
+const READY_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(30)).with_jitter(Jitter::None);
 
 /// The destination name, signal and tenant of a queue pair.
 type Owned = (Arc<str>, QueueKey);
@@ -133,7 +135,7 @@ impl QueueSender {
         let limits = self.limits().queue;
         let is_limited = limits.records.or(limits.items).or(limits.bytes).is_some();
         let head_start = if is_limited {
-            READY_PAUSES[0]
+            READY_BACKOFF.base_delay(1)
         } else {
             RESCAN_INTERVAL
         };
@@ -175,7 +177,7 @@ impl QueueSender {
 
     /// Waits until the destination is ready or `stop` is cancelled.
     async fn until_ready(&self, stop: &CancellationToken) {
-        let [mut pause, longest] = READY_PAUSES;
+        let mut backoff = READY_BACKOFF;
         let (name, mut told) = (self.name(), String::new());
         while let Err(reason) = self.destination.ready() {
             let reason = reason.to_string();
@@ -185,10 +187,13 @@ impl QueueSender {
                 self.pauses.begin(&self.ctx, &name, reason.clone());
                 told = reason;
             }
-            if stop.run_until_cancelled(sleep(pause)).await.is_none() {
+            if stop
+                .run_until_cancelled(sleep(backoff.next_delay()))
+                .await
+                .is_none()
+            {
                 return;
             }
-            pause = (pause * 2).min(longest);
         }
         self.pauses.end(&self.ctx, &name);
     }

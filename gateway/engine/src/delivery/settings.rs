@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use transport::backoff::{Backoff, Jitter};
 
 use crate::batch::{Codec, OnFull};
 
@@ -149,11 +150,10 @@ impl RetryPolicy {
 
     /// The backoff after this many consecutive failures.
     pub(super) fn pause(&self, failures: u32, random: f64) -> Duration {
-        let exponent = i32::try_from(failures.saturating_sub(1)).unwrap_or(i32::MAX);
-        let base = self.initial.as_secs_f64() * self.multiplier.powi(exponent);
-        let base = base.min(self.max.as_secs_f64());
-        let spread = base * self.randomization.clamp(0.0, 1.0);
-        Duration::from_secs_f64((base - spread + 2.0 * spread * random).max(0.0))
+        Backoff::new(self.initial, self.max)
+            .with_multiplier(self.multiplier)
+            .with_jitter(Jitter::Fraction(self.randomization))
+            .delay_after(failures, random)
     }
 
     /// The reason to drop data whose first attempt was at `since`, if the policy requires it.

@@ -11,12 +11,8 @@ use syntax::{Object, Value};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    Component, ComponentContext, ComponentError, Health,
-    definition::ComponentInstance,
-    supervise::{PAUSE_MAX, PAUSE_MIN},
-};
-use crate::{batch::Consumer, boxed};
+use super::{Component, ComponentContext, ComponentError, Health, definition::ComponentInstance};
+use crate::{batch::Consumer, boxed, panic::RESTART_BACKOFF};
 
 /// A placeholder for a component without exports that cannot be built yet.
 pub(super) struct DeferredComponent<C: Component>(Arc<PendingBuild<C>>);
@@ -60,7 +56,7 @@ async fn retry_build(
     stop: &CancellationToken,
     try_build: &(dyn Fn() -> Result<(), ComponentError> + Send + Sync),
 ) -> Option<()> {
-    let mut backoff = PAUSE_MIN;
+    let mut backoff = RESTART_BACKOFF;
     let mut last_reason = String::new();
     while let Err(error) = try_build() {
         let reason = error.to_string();
@@ -70,8 +66,8 @@ async fn retry_build(
             last_reason = reason;
         }
 
-        stop.run_until_cancelled(sleep(backoff)).await?;
-        backoff = (backoff * 2).min(PAUSE_MAX);
+        stop.run_until_cancelled(sleep(backoff.next_delay()))
+            .await?;
     }
 
     ctx.report(Health::healthy("the required files are now available"));

@@ -14,13 +14,10 @@ use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use super::{ComponentError, Health, HealthReport, HealthState, definition::ComponentInstance};
-use crate::panic::panic_text;
+use crate::panic::{RESTART_BACKOFF, panic_text};
 
-/// The initial restart backoff.
-pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
-
-/// The maximum restart backoff, which bounds the wait after an operator has fixed the cause.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The backoff is reset if a component has run this long without failing.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// How long a run must last to count as started. Failures such as a port in use are immediate, and
 /// every gateway start waits for this.
@@ -111,7 +108,7 @@ async fn supervise(
     start_state: &watch::Sender<StartState>,
     stop: &CancellationToken,
 ) {
-    let mut backoff = PAUSE_MIN;
+    let mut backoff = RESTART_BACKOFF;
     let mut has_started = false;
     let mut started_after = STARTED_AFTER;
     loop {
@@ -143,14 +140,15 @@ async fn supervise(
             start_state.send_replace(StartState::Failed(reason.clone()));
             started_after = RECOVERED_AFTER;
         }
-        if started.elapsed() > PAUSE_MAX {
-            backoff = PAUSE_MIN;
+        if started.elapsed() > STABLE_AFTER {
+            backoff.reset();
         }
 
-        tracing::error!(component = id, retry_in = ?backoff, "{reason}");
+        let delay = backoff.next_delay();
+        tracing::error!(component = id, retry_in = ?delay, "{reason}");
         health.running(Health::unhealthy(reason));
         tokio::select! {
-            () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(PAUSE_MAX),
+            () = tokio::time::sleep(delay) => {}
             () = stop.cancelled() => return,
         }
     }
@@ -210,7 +208,7 @@ mod tests {
             })
         };
         let watch = async {
-            tokio::time::sleep(START_MAX * 2 + PAUSE_MIN / 2).await;
+            tokio::time::sleep(START_MAX * 2 + RESTART_BACKOFF.base_delay(1) / 2).await;
             assert_eq!(health.get().message, "the backend is gone");
             assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();

@@ -17,7 +17,7 @@ use http::{
 };
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{
     client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},

@@ -10,6 +10,7 @@ use protos::prometheus::{
 };
 use support::blocks::http_client::{HttpClient, HttpClientArguments};
 use tokio::sync::Semaphore;
+use transport::backoff::Backoff;
 
 use super::print_notice;
 use crate::{
@@ -32,8 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum response size.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Initial and maximum retry backoff.
-const BACKOFF: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
+/// The backoff if the backend requests no delay.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Maximum concurrent requests while bisecting a rejected request.
 const CONCURRENCY: usize = 16;
@@ -185,7 +186,7 @@ impl RemoteWriteEndpoint {
         let plain = request.encode_to_vec();
         let (mut body, mut has_exemplars) = (Codec::Snappy.compress(&plain), true);
         let _free = self.free.acquire().await;
-        let [mut backoff, longest] = BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let answer = self.client.post_whole(
                 &self.url,
@@ -254,10 +255,9 @@ impl RemoteWriteEndpoint {
                     }
                 }
             };
-            let wait = after.unwrap_or(backoff);
-            print_notice(&format!("{}: {why}; retrying in {wait:?}", self.url));
+            let wait = after.unwrap_or_else(|| backoff.next_delay());
+            print_notice(&format!("{}: {why}; retrying in {wait:.1?}", self.url));
             tokio::time::sleep(wait).await;
-            backoff = (backoff * 2).min(longest);
         }
     }
 

@@ -44,6 +44,7 @@ use support::{
 use syntax::Secret;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+use transport::backoff::Backoff;
 
 use super::CachedValue;
 
@@ -312,7 +313,10 @@ impl Component {
         body: Option<&Json>,
     ) -> Result<Json, RequestError> {
         let options = &self.arguments.client_options;
-        let mut backoff = options.min_retry_wait;
+        let mut backoff = Backoff::new(
+            options.min_retry_wait,
+            options.max_retry_wait.max(options.min_retry_wait),
+        );
         let mut retries = options.max_retries;
         loop {
             let error = match self.send(method.clone(), path, token, body).await {
@@ -328,8 +332,7 @@ impl Component {
                 return Err(error);
             }
             retries -= 1;
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(options.max_retry_wait);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -13,6 +13,7 @@ use support::{blocks::http_client::HttpClient, component_metrics::counter, shard
 use syntax::{Object, Value};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
+use transport::backoff::Backoff;
 
 use super::{
     arguments::Arguments,
@@ -34,8 +35,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The action in events about rejected resources, as in the Prometheus Operator.
 const ACTION: &str = "SelectingPrometheusRuleResources";
 
-/// Minimum and maximum backoff after a failed sync.
-const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The backoff after a failed update.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A backend with a ruler, such as Mimir or Loki.
 pub trait RulerBackend: Send + Sync + 'static {
@@ -156,7 +157,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
             namespaces: (!namespaces.label.is_empty())
                 .then(|| watches.everywhere(&namespaces, &events)),
         };
-        let mut retry = RETRIES.0;
+        let mut backoff = BACKOFF;
         loop {
             let (resources, namespaces) = tokio::select! {
                 biased;
@@ -199,14 +200,13 @@ impl<D: RulerBackend> RulerSyncer<D> {
             self.report(desired, problem);
             let pause = match synced {
                 Ok(_) => {
-                    retry = RETRIES.0;
+                    backoff.reset();
                     D::sync_interval(&self.arguments)
                 }
                 Err(why) => {
-                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {retry:?}");
-                    let pause = retry;
-                    retry = (retry * 2).min(RETRIES.1);
-                    pause
+                    let delay = backoff.next_delay();
+                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
+                    delay
                 }
             };
             tokio::select! {

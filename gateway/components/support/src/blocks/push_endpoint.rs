@@ -13,6 +13,7 @@ use engine::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri};
 use md5::{Digest, Md5};
+use transport::backoff::{Backoff, Jitter};
 
 use super::{
     http_client::{HttpClient, HttpClientArguments, RequestError},
@@ -187,14 +188,20 @@ impl PushEndpoint {
         if self.max_backoff_retries == 0 {
             return None;
         }
+
         let longest = self.max_backoff_period.max(self.min_backoff_period);
-        let mut backoff = self.min_backoff_period;
-        let mut all = Duration::ZERO;
-        for _ in 0..self.max_backoff_retries {
-            all = all.saturating_add(backoff);
-            backoff = backoff.saturating_mul(2).min(longest);
+        let mut backoff = Backoff::new(self.min_backoff_period, longest)
+            .with_multiplier(BACKOFF_MULTIPLIER)
+            .with_jitter(Jitter::None);
+        let mut total = Duration::ZERO;
+        for remaining in (1..=self.max_backoff_retries).rev() {
+            let delay = backoff.next_delay();
+            if delay == longest {
+                return Some(total.saturating_add(delay.saturating_mul(remaining)));
+            }
+            total = total.saturating_add(delay);
         }
-        Some(all)
+        Some(total)
     }
 }
 

@@ -18,6 +18,7 @@ use regex::Regex;
 pub use tls::{tls_provider, tls_warnings};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use transport::backoff::Backoff;
 
 use crate::ArgumentWarning;
 
@@ -52,8 +53,8 @@ pub fn record_tenant(record: &ConsumedRecord, header: &str) -> Tenant {
     })
 }
 
-/// Minimum and maximum backoff after a failure.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The backoff before a failed reader restarts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The backoff is reset if a reader has run this long without failing.
 const STEADY: Duration = Duration::from_secs(35);
@@ -64,21 +65,22 @@ pub async fn keep_reading<R>(ctx: &ComponentContext, stop: &CancellationToken, r
 where
     R: Future<Output = Result<(), ComponentError>>,
 {
-    let mut pause = PAUSES.0;
+    let mut backoff = BACKOFF;
     loop {
         let started = Instant::now();
         let Err(why) = read().await else {
             return;
         };
         if started.elapsed() >= STEADY {
-            pause = PAUSES.0;
+            backoff.reset();
         }
-        tracing::warn!(component = %ctx.id(), retry_in = ?pause, "failed to read from Kafka: {why}");
+
+        let delay = backoff.next_delay();
+        tracing::warn!(component = %ctx.id(), retry_in = ?delay, "failed to read from Kafka: {why}");
         ctx.report(Health::unhealthy(why));
-        if stop.run_until_cancelled(sleep(pause)).await.is_none() {
+        if stop.run_until_cancelled(sleep(delay)).await.is_none() {
             return;
         }
-        pause = (pause * 2).min(PAUSES.1);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+use transport::backoff::Backoff;
 
 use super::concurrency::AdaptiveConcurrency;
 use crate::delivery::{
@@ -95,11 +96,9 @@ impl RetryableFailure {
         let backoff = if self.is_unready {
             configured.min(UNREADY_BACKOFF_MAX)
         } else if self.fault.is_some() {
-            let doublings = failures.saturating_sub(1).min(5);
-            (PAUSED_BACKOFF_MIN * (1 << doublings)).min(PAUSED_BACKOFF_MAX)
+            Backoff::new(PAUSED_BACKOFF_MIN, PAUSED_BACKOFF_MAX).base_delay(failures)
         } else if self.is_rate_limit {
-            let doublings = failures.saturating_sub(1).min(16);
-            configured.min(RATE_LIMIT_BACKOFF_MIN * (1 << doublings))
+            Backoff::new(RATE_LIMIT_BACKOFF_MIN, configured).base_delay(failures)
         } else {
             configured
         };

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use transport::backoff::{Backoff, Jitter};
 
 use super::{FULL_TARGET_POLL, FULL_TARGET_TIMEOUT, QueueAdmin, QueueContents, QueueSelector};
 
@@ -47,7 +48,7 @@ impl QueueAdmin {
         target: &wal::Queue,
     ) -> Result<StepAllowance, wal::CommitError> {
         let deadline = Instant::now() + FULL_TARGET_TIMEOUT;
-        let mut poll = FIRST_POLL;
+        let mut backoff = Backoff::new(FIRST_POLL, FULL_TARGET_POLL).with_jitter(Jitter::None);
         while Instant::now() < deadline {
             if let Some(allowance) = self
                 .allowance(destination, target)
@@ -55,8 +56,7 @@ impl QueueAdmin {
             {
                 return Ok(allowance);
             }
-            sleep(poll).await;
-            poll = (poll * 2).min(FULL_TARGET_POLL);
+            sleep(backoff.next_delay()).await;
         }
 
         let queue = target.name().to_owned();

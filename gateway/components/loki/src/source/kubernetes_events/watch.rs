@@ -15,6 +15,7 @@ use kube::{
 };
 use kubernetes::explain;
 use tokio::time::{sleep, timeout};
+use transport::backoff::{Backoff, Jitter};
 
 use super::{
     super::{
@@ -38,8 +39,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 /// Timeout for the API server's response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Minimum and maximum backoff after a failure.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The backoff before the watch is reopened.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60))
+    .with_jitter(Jitter::Fraction(0.5));
 
 /// The status for a resource version that is too old.
 const GONE: u16 = 410;
@@ -240,11 +242,11 @@ impl TargetReader for NamespaceEventWatch {
         let _ = self.events.wal.commit(Vec::new()).await;
         let known = self.position.get().filter(|[_, version]| *version != 0);
         self.version = known.map(|[_, version]| version.to_string());
-        let (first, longest) = BACKOFF;
-        let mut pause = first;
+
+        let mut backoff = BACKOFF;
         loop {
             match self.read().await {
-                Ok(()) => pause = first,
+                Ok(()) => backoff.reset(),
                 Err(WatchError::Gone) => self.version = None,
                 Err(WatchError::Other(why)) => {
                     let why = match self.namespace.as_str() {
@@ -258,8 +260,7 @@ impl TargetReader for NamespaceEventWatch {
                     }
                 }
             }
-            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = (pause * 2).min(longest);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -21,6 +21,7 @@ use kubernetes::{
     lifecycle::{comes_back, status},
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use transport::backoff::{Backoff, Jitter};
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
@@ -38,12 +39,13 @@ use super::{
 /// Timeout for the API server's response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Minimum and maximum delay between polls without errors, for example while a stopped container
-/// may restart.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// The backoff while a container has no log to follow.
+const IDLE_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(5)).with_jitter(Jitter::Fraction(0.5));
 
-/// Maximum backoff after errors.
-const ERROR_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The backoff after an error.
+const ERROR_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60))
+    .with_jitter(Jitter::Fraction(0.5));
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
@@ -328,15 +330,18 @@ impl TargetReader for ContainerTailer {
             // if it fails.
             let _ = self.pods.wal.commit(Vec::new()).await;
         }
-        let (first, longest) = BACKOFF;
-        let mut pause = first;
+
+        let mut idle_backoff = IDLE_BACKOFF;
+        let mut error_backoff = ERROR_BACKOFF;
         while !self.rest.is_finished {
             let before = self.pending.position().get();
             let next = self.read().await;
             if self.pending.position().get() != before {
-                pause = first;
+                idle_backoff.reset();
+                error_backoff.reset();
             }
-            match next {
+
+            let delay = match next {
                 Ok(NextStep::Again) => {
                     self.last_error.clear();
                     continue;
@@ -347,13 +352,15 @@ impl TargetReader for ContainerTailer {
                 }
                 Ok(NextStep::Later) => {
                     self.last_error.clear();
-                    pause = pause.min(longest);
+                    error_backoff.reset();
+                    idle_backoff.next_delay()
                 }
-                Err(why) => self.report_error(why),
-            }
-            // Add jitter, so that tailers do not all reconnect at once.
-            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = (pause * 2).min(ERROR_BACKOFF_MAX);
+                Err(error) => {
+                    self.report_error(error);
+                    error_backoff.next_delay()
+                }
+            };
+            sleep(delay).await;
         }
     }
 

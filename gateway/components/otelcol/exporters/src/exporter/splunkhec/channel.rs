@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::json;
 use support::blocks::user;
 use tokio::time::{sleep, timeout};
+use transport::backoff::Backoff;
 use url::Url;
 use uuid::Uuid;
 
@@ -98,10 +99,9 @@ impl ChannelPool {
     ) {
         let mut last_poll = Ok(());
         let polling = async {
-            let mut interval = POLL_INTERVAL_MIN;
+            let mut backoff = Backoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
             while !channel.pending.is_empty() {
-                sleep(interval).await;
-                interval = POLL_INTERVAL_MAX.min(2 * interval);
+                sleep(backoff.next_delay()).await;
                 last_poll = self.poll(&mut channel, client, request).await;
             }
         };

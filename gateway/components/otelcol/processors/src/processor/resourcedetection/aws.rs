@@ -8,6 +8,7 @@ use otelcol_shared::host_env::HostEnvironment;
 use protos::edit::Encoded;
 use regex::Regex;
 use serde_json::Value as Json;
+use transport::backoff::Backoff;
 
 use super::{
     detected::{DetectedAttributes, DetectionError, text},
@@ -78,13 +79,12 @@ impl<'a> ImdsClient<'a> {
             .map(|text| ("X-aws-ec2-metadata-token", text))
             .into_iter()
             .collect();
-        let mut pause = BACKOFF;
+        let mut backoff = Backoff::new(BACKOFF, self.retry.backoff_max);
         let mut attempt = 1;
         loop {
             match self.host_env.get(&url, &headers).await {
                 Err(_) if attempt < self.retry.attempts => {
-                    tokio::time::sleep(pause.min(self.retry.backoff_max)).await;
-                    pause *= 2;
+                    tokio::time::sleep(backoff.next_delay()).await;
                     attempt += 1;
                 }
                 answer => return answer,

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use otelcol_shared::host_env::HostEnvironment;
 use support::ArgumentError;
 use tokio::time::{Instant, sleep, timeout_at};
+use transport::backoff::Backoff;
 
 use super::{
     Arguments, ResourceDetector,
@@ -48,8 +49,8 @@ impl Arguments {
         until: Instant,
     ) -> Result<DetectedAttributes, String> {
         let fails = self.fail_on_missing_metadata || self.blocks.fails(detector);
-        let late = DetectionError::Missing(format!("timed out after {:?}", self.timeout));
-        let (mut last, mut pause) = (late, RETRY_AFTER);
+        let mut last = DetectionError::Missing(format!("timed out after {:?}", self.timeout));
+        let mut backoff = Backoff::new(RETRY_AFTER, Duration::MAX);
         let asked = timeout_at(until, async {
             loop {
                 match self.blocks.detect_once(detector, host_env, fails).await {
@@ -63,8 +64,7 @@ impl Arguments {
                     }
                     Err(error) => last = error,
                 }
-                sleep(pause).await;
-                pause *= 2;
+                sleep(backoff.next_delay()).await;
             }
         });
         match (asked.await, last) {

@@ -48,6 +48,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
+use transport::backoff::Backoff;
 
 /// Debounce delay: resources often change in bursts.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -55,8 +56,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The event action for a rejected resource, as in the Prometheus Operator.
 const ACTION: &str = "SelectingAlertmanagerConfigResources";
 
-/// Minimum and maximum backoff after a failed write.
-const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The backoff after a failed update.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Arguments of `mimir.alerts.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -237,7 +238,7 @@ impl Component {
         // Watching namespaces needs an extra permission, so skip it without a selector.
         let namespaces = (!namespaces.label.is_empty())
             .then(|| watches.everywhere::<Namespace>(&namespaces, &events));
-        let mut retry = RETRIES.0;
+        let mut backoff = BACKOFF;
         // The last configuration written, and when to rewrite it.
         let mut written: Option<(Bytes, Instant)> = None;
         let mut problems = BTreeMap::new();
@@ -308,15 +309,14 @@ impl Component {
             self.report(&merged, problem.clone().or_else(|| board.problem()));
             let until = match &written {
                 Some((_, until)) => {
-                    retry = RETRIES.0;
+                    backoff.reset();
                     *until
                 }
                 None => {
                     let why = problem.unwrap_or_default();
-                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {retry:?}");
-                    let until = Instant::now() + retry;
-                    retry = (retry * 2).min(RETRIES.1);
-                    until
+                    let delay = backoff.next_delay();
+                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
+                    Instant::now() + delay
                 }
             };
             tokio::select! {
