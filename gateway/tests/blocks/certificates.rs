@@ -20,9 +20,9 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-type TestCa = CertifiedIssuer<'static, KeyPair>;
+pub(crate) type TestCa = CertifiedIssuer<'static, KeyPair>;
 
-fn create_ca(name: &str, parent: Option<&TestCa>) -> TestCa {
+pub(crate) fn create_ca(name: &str, parent: Option<&TestCa>) -> TestCa {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, name);

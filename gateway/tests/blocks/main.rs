@@ -10,5 +10,6 @@ mod live;
 mod metrics;
 mod remote;
 mod self_telemetry;
+mod server_certificates;
 mod source_maps;
 mod tenancy;

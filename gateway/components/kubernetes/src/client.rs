@@ -9,20 +9,17 @@ use std::{
     task::{Context, Poll},
 };
 
-use engine::{
-    boxed,
-    net::client::{self, USER_AGENT},
-};
-use http::{HeaderMap, Method, Request, Response, Uri, header};
+use engine::{boxed, net::client};
+use http::{HeaderMap, Method, Request, Response, Uri};
 use kube::{
     Client, Config,
-    client::{Body, ClientBuilder},
+    client::Body,
     config::{KubeConfigOptions, Kubeconfig},
 };
 use support::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 use tower::{Layer, Service};
 
-use super::{AccessError, KubeconfigError, kubeconfig};
+use super::{AccessError, KubeconfigError, config_client::build_service, kubeconfig};
 
 /// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
@@ -135,13 +132,11 @@ pub fn explain(error: &kube::Error) -> String {
 async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, KubeconfigError> {
     let file = Kubeconfig::read_from(Path::new(path))?;
     let options = KubeConfigOptions::default();
-    let mut config = Config::from_custom_kubeconfig(file, &options).await?;
-    let agent = header::HeaderValue::from_static(USER_AGENT);
-    config.headers.push((header::USER_AGENT, agent));
-    engine::net::tls::install_provider();
-    let builder = ClientBuilder::try_from(config)
-        .map_err(|error| KubeconfigError::PluginClient(Box::new(error)))?;
-    Ok(builder.with_layer(layer).build())
+    let config = Config::from_custom_kubeconfig(file, &options).await?;
+
+    let namespace = config.default_namespace.clone();
+    let service = build_service(config).map_err(KubeconfigError::PluginClient)?;
+    Ok(Client::new(layer.layer(service), namespace))
 }
 
 /// Returns the namespace of Corten's pod.

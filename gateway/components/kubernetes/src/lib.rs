@@ -2,6 +2,7 @@
 
 mod addresses;
 mod client;
+mod config_client;
 mod connection;
 mod error;
 mod event_stream;
@@ -23,6 +24,7 @@ pub mod watch;
 
 pub use addresses::ClusterService;
 pub use client::{ApiServerConfig, NamespaceError, explain, own_namespace};
+pub use config_client::client_from_config;
 pub use connection::ApiServerConnection;
 pub use error::{AccessError, KubeconfigError};
 pub use rejections::{RejectedResource, RejectionReporter};

@@ -83,7 +83,7 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 24] = [
+const OWN: [&str; 25] = [
     "cloud",
     "collectors",
     "config",
@@ -107,6 +107,7 @@ const OWN: [&str; 24] = [
     "ring",
     "support",
     "tail",
+    "transport",
     "wal",
 ];
 

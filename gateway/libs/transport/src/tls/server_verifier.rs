@@ -146,3 +146,46 @@ fn verify_host_name(leaf: &CertificateDer<'_>, server_name: &ServerName<'_>) -> 
         _ => Err(error),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::*;
+    use crate::tls::x509::tests::{issuer, to_v1};
+
+    #[test]
+    fn wildcard_matches_one_label_of_a_dns_name() {
+        for (pattern, host, is_accepted) in [
+            ("*.lan", "nas.LAN", true),
+            ("*.lan", "lan", false),
+            ("*.lan", "a.nas.lan", false),
+            ("*.lan", "nas.wlan", false),
+            ("*.0.0.1", "127.0.0.1", false),
+        ] {
+            let result = verify_host_name(issuer(pattern).der(), &host.try_into().unwrap());
+            assert_eq!(result.is_ok(), is_accepted, "{pattern}, {host}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn chain_only_mode_needs_the_issuer_but_not_the_name() {
+        let ca = issuer("ca");
+        let impostor = issuer("ca");
+        let params = CertificateParams::new(["database".to_owned()]).unwrap();
+        let leaf = params
+            .signed_by(&KeyPair::generate().unwrap(), &ca)
+            .unwrap();
+        let host = ServerName::try_from("other").unwrap();
+
+        for certificate in [leaf.der().clone(), to_v1(leaf.der(), ca.key())] {
+            for (trusted, is_accepted) in [(&ca, true), (&impostor, false)] {
+                let roots = Arc::new(TrustedRoots::new(vec![trusted.der().clone()]));
+                let verifier = ServerVerifier::new(VerifyMode::ChainOnly(roots));
+                let result =
+                    verifier.verify_server_cert(&certificate, &[], &host, &[], UnixTime::now());
+                assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+            }
+        }
+    }
+}

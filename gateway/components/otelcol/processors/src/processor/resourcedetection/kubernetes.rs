@@ -73,8 +73,7 @@ impl AuthType {
                 config?
             }
         };
-        engine::net::tls::install_provider();
-        Client::try_from(config).map_err(ComponentError::from)
+        kubernetes::client_from_config(config).map_err(|error| ComponentError::from(*error))
     }
 }
 
