@@ -58,7 +58,7 @@ fn receiver(consumer: &str) -> String {
 }
 
 #[tokio::test]
-async fn unusual_events_are_stored_and_do_not_block_their_window() {
+async fn unusual_events_are_stored_and_oversized_ones_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = receiver("processor.attributes.hints") + &way(&address, "none");
@@ -67,11 +67,17 @@ async fn unusual_events_are_stored_and_do_not_block_their_window() {
     let nested = format!("{}1{}", "[".repeat(130), "]".repeat(130));
     let deep = format!(r#"{{"message":"deep","nested":{nested}}}"#);
 
-    let events = [event(1, &large), event(2, "{"), event(3, &deep)];
-    let mut stream = send(&gateway.api, &frame(b"2W", 3, &events.concat())).await;
-    assert_eq!(acknowledged(&mut stream).await, Some(3));
+    let events = [
+        event(1, "{"),
+        event(2, &deep),
+        event(3, &large),
+        event(4, &large),
+    ];
+    let mut stream = send(&gateway.api, &frame(b"2W", 4, &events.concat())).await;
+    assert_eq!(acknowledged(&mut stream).await, Some(2));
+    assert_eq!(acknowledged(&mut stream).await, None);
 
-    loki.until_lines(3).await;
+    loki.until_lines(2).await;
     let (tenant, labels) = loki.names().remove(0);
     let lines = loki.stream(&tenant, &labels);
     let find_body = |message: &str| {
@@ -80,11 +86,7 @@ async fn unusual_events_are_stored_and_do_not_block_their_window() {
             .map(|line| line.1.parse::<Value>().unwrap()["body"].take());
         bodies.find(|body| body["message"] == message).unwrap()
     };
-    assert!(
-        find_body(&large[..1024])["error"]
-            .to_string()
-            .contains("max_event_size")
-    );
+    assert_eq!(lines.len(), 2);
     assert!(
         find_body("{")["error"]
             .to_string()

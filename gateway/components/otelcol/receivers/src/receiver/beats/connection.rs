@@ -150,8 +150,9 @@ impl BeatsListener {
         activity: &Arc<ConnectionActivity>,
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
-        let (reader, mut writer) = tokio::io::split(stream);
-        let mut frames = FrameReader::new(reader, self.arguments.max_decompressed_size.bytes());
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let mut frames =
+            FrameReader::new(&mut reader, self.arguments.max_decompressed_size.bytes());
         let mut stopped = std::pin::pin!(async {
             stop.cancelled().await;
             sleep(STOP_GRACE).await;
@@ -179,7 +180,17 @@ impl BeatsListener {
             // The client need not repeat the committed part of the window, if it is still connected.
             let sequence = durable.load(Ordering::Relaxed);
             if sequence > 0 {
-                let _ = timeout(STOP_GRACE, acknowledge(&mut writer, sequence)).await;
+                drop(committed);
+                drop(frames);
+                let closing = async {
+                    acknowledge(&mut writer, sequence).await?;
+                    writer.shutdown().await.map_err(broken)?;
+                    // Closing with unread data resets the connection, which can discard the acknowledgement.
+                    tokio::io::copy(&mut reader, &mut tokio::io::sink())
+                        .await
+                        .map_err(broken)
+                };
+                let _ = timeout(STOP_GRACE, closing).await;
             }
             return result.transpose().map(drop);
         }
@@ -227,16 +238,23 @@ impl BeatsListener {
                 Ok(())
             })
             .await;
-            read.inspect_err(|refusal| self.count(&batch.sender, refusal))?;
-            if !batch.sequences.is_empty() {
+
+            let read = read.inspect_err(|refusal| self.count(&batch.sender, refusal));
+            // The events before an oversized one are intact, and need not wait for it.
+            let is_intact = read
+                .as_ref()
+                .err()
+                .is_none_or(|refusal| refusal.kind == RefusalKind::TooLarge);
+            if is_intact && !batch.sequences.is_empty() {
                 Box::pin(self.commit(batch, durable)).await?;
             }
+            read?;
         }
         Ok(sequence)
     }
 
-    /// Adds an event to the batch. Lumberjack cannot refuse one event, so one that is invalid or too
-    /// large is stored as text.
+    /// Adds an event to the batch. Lumberjack cannot refuse one event without blocking the client, so
+    /// one that cannot be decoded is stored as text. Only one that cannot be stored whole is refused.
     async fn read_event(
         &self,
         frames: &mut FrameReader<impl AsyncRead + Unpin>,
@@ -250,8 +268,8 @@ impl BeatsListener {
         let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
         let mut json = Vec::new();
         for offset in (0..length).step_by(READ_BYTES) {
-            // Of an event that does not fit, only the first step is kept.
-            let start = if fits { offset } else { offset.min(READ_BYTES) };
+            // An event that does not fit is read and discarded.
+            let start = if fits { offset } else { 0 };
             let step = READ_BYTES.min(length - offset);
             if fits {
                 batch.memory.reserve(BUFFER_COPIES * step as u64)?;
@@ -277,7 +295,6 @@ impl BeatsListener {
                     "decoding an event of {length} bytes needs more than half of --memory.budget"
                 )
             };
-            json.truncate(size_max.min(READ_BYTES as u64) as usize);
             Err((Refusal::invalid("too_large", message), json))
         };
         let record = match record {
@@ -287,14 +304,17 @@ impl BeatsListener {
                 self.count(&batch.sender, &refusal);
                 None
             }
+            Err((refusal, _)) if !fits => {
+                let mut refusal = explain_blocked_client(&refusal);
+                refusal.kind = RefusalKind::TooLarge;
+                return Err(refusal);
+            }
             Err((refusal, text)) => {
-                let action = if text.len() < length {
-                    self.count(&batch.sender, &refusal);
-                    "truncating a Beats event"
-                } else {
-                    "storing a Beats event as text"
-                };
-                self.warn(action, batch.sender.client, &refusal);
+                self.warn(
+                    "storing a Beats event as text",
+                    batch.sender.client,
+                    &refusal,
+                );
                 Some(encode_unparsed_record(
                     &text,
                     &refusal.to_string(),
@@ -364,10 +384,7 @@ impl BeatsListener {
     /// Lumberjack cannot refuse one event, so skipping it acknowledges data that is not stored.
     fn skip_or_refuse(&self, sender: &ClientIdentity, refusal: &Refusal) -> Result<(), Refusal> {
         if !self.arguments.skip_invalid_events {
-            let message = format!(
-                "{refusal}; the client will retry it until you fix the cause or set skip_invalid_events"
-            );
-            return Err(Refusal::invalid(refusal.reason, message));
+            return Err(explain_blocked_client(refusal));
         }
         self.warn("skipping a Beats event", sender.client, refusal);
         Ok(())
@@ -385,6 +402,13 @@ impl BeatsListener {
             tracing::warn!(component, client, times, "{action}: {refusal}");
         }
     }
+}
+
+fn explain_blocked_client(refusal: &Refusal) -> Refusal {
+    let message = format!(
+        "{refusal}; the client will retry it until you fix the cause or set skip_invalid_events"
+    );
+    Refusal::invalid(refusal.reason, message)
 }
 
 /// Waits before a retry. Fails if memory is short, because waiting connections could hold all of it.
