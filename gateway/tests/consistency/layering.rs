@@ -149,6 +149,29 @@ fn modules_depend_only_on_lower_layers() {
 }
 
 #[test]
+fn foundations_depend_on_no_other_gateway_crate() {
+    let gateway_crates = include_str!("../../../Cargo.toml")
+        .lines()
+        .filter_map(|line| Some(line.split_once(" = { path = \"gateway/")?.0));
+    let manifests = [
+        include_str!("../../libs/gocompat/Cargo.toml"),
+        include_str!("../../libs/transport/Cargo.toml"),
+    ];
+    let dependencies: BTreeSet<_> = manifests
+        .iter()
+        .flat_map(|manifest| manifest.lines())
+        .filter_map(|line| line.split(['.', ' ']).next())
+        .collect();
+
+    for name in gateway_crates {
+        assert!(
+            !dependencies.contains(name),
+            "gocompat or transport depends on {name}"
+        );
+    }
+}
+
+#[test]
 fn every_module_has_its_layer() {
     let libraries = [
         include_str!("../../src/lib.rs"),
