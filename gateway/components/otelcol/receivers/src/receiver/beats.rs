@@ -65,13 +65,13 @@ pub struct Arguments {
     /// Frames are decompressed as a stream, so this limits CPU time and not memory.
     #[attr(default = "1GiB")]
     max_decompressed_size: ByteSize,
-    /// Maximum size of an event. A larger one is truncated. An event also needs a `--memory.budget`
+    /// Maximum size of an event. A larger one is refused. An event also needs a `--memory.budget`
     /// of 14 times its size, or more if it has many fields.
     #[attr(default = "16MiB")]
     max_event_size: ByteSize,
     /// Whether to acknowledge and discard an event that is too large or is not a JSON object. By
-    /// default, its text is stored in `message`, with the cause in `error.message`. Of an event that is
-    /// too large, at most the first 64 KiB are stored. Discarded and truncated events count as refused.
+    /// default, one that is too large is refused and the Beat retries it, and the text of an invalid
+    /// one is stored in `message`, with the cause in `error.message`. Discarded events count as refused.
     #[attr(default = false)]
     skip_invalid_events: bool,
     /// TLS settings. Without this block, connections are not encrypted.
