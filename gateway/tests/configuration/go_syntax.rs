@@ -1,4 +1,4 @@
-//! Every setting that takes a Go time layout reads it the same way.
+//! Settings that take a Go time layout or a glob read it the same way.
 
 use std::fs;
 
@@ -6,6 +6,7 @@ use gocompat::template::Template;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use stanza::{LogEntry, OperatorPipeline, PipelineState};
+use support::files::Glob;
 use test_support::{capture, corten};
 
 const TIME: &str = "2024-03-05T14:07:09Z";
@@ -23,6 +24,18 @@ const LAYOUTS: [(&str, &str); 8] = [
         "Tue Mar  5 14:07:09 UTC 2024",
     ),
     ("20060102150405-07:00:00", "20240305140709+00:00:00"),
+];
+
+/// Patterns that mean the same in every dialect, each with a string and whether it matches.
+const GLOBS: [(&str, &str, bool); 8] = [
+    ("http.*", "http.method", true),
+    ("http.*", "https.method", false),
+    ("*.id", "user.id.id", true),
+    ("*.id", "user.id.x", false),
+    ("a*b*c", "a-b-b-c", true),
+    ("a?c", "aäc", true),
+    ("a?c", "ac", false),
+    ("(a+)*", "(a+)b", true),
 ];
 
 fn expected_nanoseconds() -> i64 {
@@ -121,8 +134,74 @@ fn timestamp_stage_reads_layouts() {
             "#
         );
     }
+    run_pipeline_tests(&config);
+}
+
+#[test]
+fn file_patterns_match_globs() {
+    for (pattern, text, is_match) in GLOBS {
+        assert_eq!(
+            Glob::new(pattern).unwrap().is_match(text),
+            is_match,
+            "{pattern} {text}"
+        );
+    }
+}
+
+#[test]
+fn ottl_and_dimensions_match_globs() {
+    let mut config = String::new();
+    for (index, (pattern, text, is_match)) in GLOBS.into_iter().enumerate() {
+        let span = json!({
+            "traceId": "1".repeat(32), "spanId": "1".repeat(16), "name": text,
+            "attributes": [{"key": text, "value": {"stringValue": "matched"}}],
+        });
+        let service = json!({"key": "service.name", "value": {"stringValue": "shop"}});
+        let request = json!({"resourceSpans": [{
+            "resource": {"attributes": [service]}, "scopeSpans": [{"spans": [span]}],
+        }]});
+        let operator = if is_match { "==" } else { "!=" };
+
+        config += &format!(
+            r#"
+            otelcol.processor.transform "t{index}" {{
+                trace_statements {{
+                    context    = "span"
+                    statements = [`replace_match(span.name, "{pattern}", "matched")`]
+                }}
+                output {{ traces = [otelcol.connector.spanmetrics.m{index}.input] }}
+            }}
+            otelcol.connector.spanmetrics "m{index}" {{
+                dimension {{ glob = "{pattern}" }}
+                histogram {{
+                    explicit {{ }}
+                }}
+                output {{ }}
+            }}
+            test "glob{index}" {{
+                input {{
+                    to   = "otelcol.processor.transform.t{index}"
+                    data = [`{request}`]
+                }}
+                output {{
+                    from       = "otelcol.connector.spanmetrics.m{index}"
+                    at         = "60s"
+                    contains   = ["traces.span.metrics.calls"]
+                    conditions = [
+                        `datapoint.attributes["span.name"] {operator} "matched"`,
+                        `datapoint.attributes["{text}"] {operator} "matched"`,
+                    ]
+                }}
+            }}
+            "#
+        );
+    }
+    run_pipeline_tests(&config);
+}
+
+fn run_pipeline_tests(config: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("layouts.test");
+    let path = directory.path().join("syntax.test");
     fs::write(&path, config).unwrap();
 
     let (status, output) = capture(corten().arg("test").arg(path));
