@@ -18,20 +18,35 @@ pub struct Attribute<'a> {
 
 impl<'a> Attribute<'a> {
     /// Reads an encoded `KeyValue`.
+    #[inline]
     pub fn new(message: &'a [u8]) -> Self {
-        let (mut key, mut value): (&[u8], &[u8]) = (&[], &[]);
-        for field in Fields::new(message) {
-            match (field.number, field.value) {
-                (1, Value::Bytes(bytes)) => key = bytes,
-                (2, Value::Bytes(bytes)) => value = bytes,
-                _ => {}
-            }
-        }
+        let (key, value) = split_key_value(message);
         Self {
             key: field::utf8(key),
             value: AttributeValue::new(value),
         }
     }
+}
+
+/// Returns the key and the encoded value of a `KeyValue`.
+#[inline]
+pub(crate) fn split_key_value(message: &[u8]) -> (&[u8], &[u8]) {
+    // Almost every attribute is a short key followed by a short value.
+    if let [0x0a, key_length @ ..=0x7f, rest @ ..] = message
+        && let Some((key, rest)) = rest.split_at_checked(usize::from(*key_length))
+        && let [0x12, value_length @ ..=0x7f, value @ ..] = rest
+        && usize::from(*value_length) == value.len()
+    {
+        return (key, value);
+    }
+    scan_key_value(message)
+}
+
+fn scan_key_value(message: &[u8]) -> (&[u8], &[u8]) {
+    (
+        field::bytes(message, 1).unwrap_or_default(),
+        field::bytes(message, 2).unwrap_or_default(),
+    )
 }
 
 /// The value of an attribute or a log body.
@@ -57,7 +72,17 @@ pub enum AttributeValue<'a> {
 
 impl<'a> AttributeValue<'a> {
     /// Reads an encoded `AnyValue`. If it has several values, the last one wins.
+    #[inline]
     pub fn new(message: &'a [u8]) -> Self {
+        match message {
+            [0x0a, length @ ..=0x7f, text @ ..] if usize::from(*length) == text.len() => {
+                Self::Text(field::utf8(text))
+            }
+            _ => Self::scan_fields(message),
+        }
+    }
+
+    fn scan_fields(message: &'a [u8]) -> Self {
         Fields::new(message).fold(Self::Empty, |last, field| {
             match (field.number, field.value) {
                 (1, Value::Bytes(bytes)) => Self::Text(field::utf8(bytes)),
@@ -81,6 +106,7 @@ impl<'a> AttributeValue<'a> {
     }
 
     /// Formats the value as a string, borrowing if it already is one.
+    #[inline]
     pub fn to_text(&self) -> Cow<'a, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
@@ -120,20 +146,26 @@ impl<'a> Attributes<'a> {
     /// Returns the value of `key`. OTLP forbids duplicate keys; if there are any, the first one
     /// wins.
     pub fn get(mut self, key: &str) -> Option<AttributeValue<'a>> {
-        self.find(|attribute| attribute.key == key)
-            .map(|attribute| attribute.value)
+        loop {
+            let (candidate, value) = split_key_value(next_message(&mut self.fields, self.number)?);
+            if candidate == key.as_bytes() {
+                return Some(AttributeValue::new(value));
+            }
+        }
     }
 }
 
 impl<'a> Iterator for Attributes<'a> {
     type Item = Attribute<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Attribute<'a>> {
         next_message(&mut self.fields, self.number).map(Attribute::new)
     }
 }
 
 /// Returns the next occurrence of field `number`.
+#[inline]
 fn next_message<'a>(fields: &mut Fields<'a>, number: u32) -> Option<&'a [u8]> {
     fields.find_map(|field| match field {
         Field {
@@ -143,4 +175,27 @@ fn next_message<'a>(fields: &mut Fields<'a>, number: u32) -> Option<&'a [u8]> {
         } if found == number => Some(bytes),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn short_layouts_equal_a_scan_of_the_fields(
+            fields in prop::collection::vec((1..4u32, "[a-z]{0,3}|a{126,129}"), 0..4),
+        ) {
+            let mut message = Vec::new();
+            for (number, text) in fields {
+                field::write_bytes(&mut message, number, text.as_bytes());
+            }
+
+            prop_assert_eq!(split_key_value(&message), scan_key_value(&message));
+            let expected = AttributeValue::scan_fields(&message).as_str();
+            prop_assert_eq!(AttributeValue::new(&message).as_str(), expected);
+        }
+    }
 }

@@ -114,7 +114,7 @@ pub fn traces(
             let lists = match body.first() {
                 Some(0x80..) => ValueTree::msgpack(body, elements)?,
                 _ => {
-                    text = String::from_utf8_lossy(body);
+                    text = crate::lenient::decode_utf8(body);
                     ValueTree::json(&text, &mut elements)?
                 }
             };
@@ -346,7 +346,7 @@ pub fn translate_metrics(
         Metrics::Series2Proto => ValueTree::protobuf(body, schema::SERIES, &mut elements)?,
         Metrics::Sketches => ValueTree::protobuf(body, schema::SKETCHES, &mut elements)?,
         Metrics::Series1 | Metrics::Series2Json | Metrics::Checks => {
-            text = String::from_utf8_lossy(body);
+            text = crate::lenient::decode_utf8(body);
             ValueTree::json(&text, &mut elements)?
         }
     };
@@ -392,7 +392,7 @@ pub fn translate_logs(
     options: LogOptions,
     budget: &Budget,
 ) -> Result<Translated, FormatError> {
-    let text = String::from_utf8_lossy(body);
+    let text = crate::lenient::decode_utf8(body);
     let mut elements = ElementCounter::new(budget);
     let body = ValueTree::json(&text, &mut elements)?;
     let mut items = RequestBuilder::new(budget);

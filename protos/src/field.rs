@@ -242,6 +242,46 @@ pub fn write_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Appends a message as field `number`. `write_content` appends its fields, so that it needs no
+/// buffer of its own.
+#[inline]
+pub fn write_nested<T>(
+    out: &mut Vec<u8>,
+    number: u32,
+    write_content: impl FnOnce(&mut Vec<u8>) -> T,
+) -> T {
+    varint::write(out, u64::from(number) << 3 | 2);
+    out.push(0);
+    let start = out.len();
+
+    let result = write_content(out);
+    patch_length(out, start);
+    result
+}
+
+/// Writes the length of `out[start..]` into the byte that was reserved before it.
+#[inline]
+pub(crate) fn patch_length(out: &mut Vec<u8>, start: usize) {
+    match u8::try_from(out.len() - start) {
+        Ok(length @ 0..0x80) => out[start - 1] = length,
+        _ => patch_long_length(out, start),
+    }
+}
+
+fn patch_long_length(out: &mut Vec<u8>, start: usize) {
+    let end = out.len();
+    let mut length = end - start;
+    let shift = varint::len(length as u64) - 1;
+    out.resize(end + shift, 0);
+    out.copy_within(start..end, start + shift);
+
+    for byte in &mut out[start - 1..start + shift] {
+        *byte = length as u8 | 0x80;
+        length >>= 7;
+    }
+    out[start + shift - 1] &= 0x7f;
+}
+
 /// Appends a `fixed64`, `sfixed64` or `double` as field `number`.
 #[inline]
 pub fn write_fixed64(out: &mut Vec<u8>, number: u32, value: u64) {
@@ -257,6 +297,7 @@ pub fn write_fixed32(out: &mut Vec<u8>, number: u32, value: u32) {
 }
 
 /// Converts a string from a validated body. Returns an empty string for invalid UTF-8.
+#[inline]
 pub(crate) fn utf8(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
@@ -264,6 +305,19 @@ pub(crate) fn utf8(bytes: &[u8]) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_messages_equal_buffered_ones() {
+        for length in [0, 1, 127, 128, 16_383, 16_384, 1 << 21] {
+            let content: Vec<u8> = (0..=250).cycle().take(length).collect();
+            let mut expected = vec![9];
+            write_bytes(&mut expected, 20, &content);
+
+            let mut actual = vec![9];
+            write_nested(&mut actual, 20, |out| out.extend_from_slice(&content));
+            assert!(actual == expected, "{length}");
+        }
+    }
 
     #[test]
     fn all_wire_types_are_read() {

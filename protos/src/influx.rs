@@ -72,7 +72,7 @@ pub fn to_otlp(
 /// # Errors
 /// Fails if every line is invalid or `budget` is exceeded.
 pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translated, FormatError> {
-    let text = &*String::from_utf8_lossy(body);
+    let text = &*crate::lenient::decode_utf8(body);
     let mut elements = ElementCounter::new(budget);
     let mut metrics = MetricsBuilder::new(times, budget);
     let mut reader = LineReader { text, at: 0 };

@@ -19,6 +19,7 @@ mod write;
 pub use error::{JsonError, Problem};
 pub(crate) use parser::JsonParser;
 
+use crate::lenient::decode_utf8;
 use crate::schema::MessageName;
 use crate::{Budget, Signal, Translated, WireError, check};
 
@@ -31,7 +32,7 @@ use crate::{Budget, Signal, Translated, WireError, check};
 /// # Errors
 /// Fails if the input is not a valid JSON request for `signal`, or exceeds `budget`.
 pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
-    let json = String::from_utf8_lossy(json);
+    let json = decode_utf8(json);
     read::message(MessageName::request(signal), json.as_bytes(), budget)
 }
 
@@ -40,7 +41,7 @@ pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u
 /// # Errors
 /// Fails if the input is invalid outside of these items, has only invalid items, or exceeds `budget`.
 pub fn translate(signal: Signal, json: &[u8], budget: &Budget) -> Result<Translated, JsonError> {
-    let json = String::from_utf8_lossy(json);
+    let json = decode_utf8(json);
     let (body, skipped) = read::valid_items(MessageName::request(signal), json.as_bytes(), budget)?;
     match skipped.first_error {
         Some(error) if crate::count_items(signal, &body) == 0 => Err(error),
@@ -66,7 +67,7 @@ pub fn from_protobuf(signal: Signal, body: &[u8]) -> Result<String, WireError> {
 /// # Errors
 /// Fails if the input is invalid or exceeds `budget`.
 pub fn profiles_to_protobuf(json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
-    let json = String::from_utf8_lossy(json);
+    let json = decode_utf8(json);
     read::message(MessageName::ProfilesRequest, json.as_bytes(), budget)
 }
 

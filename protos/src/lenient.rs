@@ -41,7 +41,7 @@ pub fn float_timestamp(value: f64) -> Option<u64> {
 
 /// Replaces invalid UTF-8 and lone surrogates in a JSON document, both of which `serde_json` rejects.
 pub fn repair_json(json: &[u8]) -> Cow<'_, str> {
-    match String::from_utf8_lossy(json) {
+    match decode_utf8(json) {
         Cow::Borrowed(text) => replace_lone_surrogates(text),
         Cow::Owned(text) => replace_lone_surrogates(&text).into_owned().into(),
     }
@@ -72,6 +72,11 @@ pub fn replace_lone_surrogates(json: &str) -> Cow<'_, str> {
         };
     }
     repaired
+}
+
+/// Like [`String::from_utf8_lossy`], but several times faster for valid input.
+pub(crate) fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 #[cfg(test)]

@@ -94,7 +94,7 @@ pub use translate::{FormatError, Translated};
 pub mod write {
     pub use crate::field::{
         write_bytes as bytes, write_fixed32 as fixed32, write_fixed64 as fixed64,
-        write_varint as varint,
+        write_nested as nested, write_varint as varint,
     };
     pub use crate::varint::{len as number_len, read as read_number, write as number};
 }

@@ -184,10 +184,13 @@ impl MessageName {
     }
 
     /// Looks up a field by its lowerCamelCase or snake_case name.
+    #[inline]
     pub(crate) fn field_by_key(self, key: &str) -> Option<&'static FieldDescriptor> {
-        self.fields()
+        let fields = self.fields();
+        fields
             .iter()
-            .find(|field| field.name == key || field.camel().eq(key.bytes()))
+            .find(|field| field.json_name.matches(key.as_bytes()))
+            .or_else(|| fields.iter().find(|field| field.name == key))
     }
 
     /// The fields that backends require.
@@ -237,6 +240,7 @@ pub(crate) struct FieldDescriptor {
     pub(crate) number: u32,
     /// The snake_case name from the `.proto` file.
     pub(crate) name: &'static str,
+    json_name: JsonName,
     pub(crate) kind: FieldKind,
     pub(crate) label: FieldLabel,
 }
@@ -244,15 +248,42 @@ pub(crate) struct FieldDescriptor {
 impl FieldDescriptor {
     /// The bytes of its lowerCamelCase JSON name.
     pub(crate) fn camel(&self) -> impl Iterator<Item = u8> + use<> {
-        let mut upper = false;
-        self.name.bytes().filter_map(move |byte| {
-            let after = std::mem::replace(&mut upper, byte == b'_');
-            match byte {
-                b'_' => None,
-                _ if after => Some(byte.to_ascii_uppercase()),
-                _ => Some(byte),
+        self.json_name.bytes.into_iter().take(self.json_name.length)
+    }
+}
+
+/// A lowerCamelCase field name, computed at compile time.
+#[derive(Clone, Copy, Debug)]
+struct JsonName {
+    bytes: [u8; 32],
+    length: usize,
+}
+
+impl JsonName {
+    const fn from_snake_case(name: &str) -> Self {
+        let mut bytes = [0; 32];
+        let mut length = 0;
+        let mut starts_word = false;
+        let mut remaining = name.as_bytes();
+
+        while let [byte, rest @ ..] = remaining {
+            if *byte != b'_' {
+                bytes[length] = if starts_word {
+                    byte.to_ascii_uppercase()
+                } else {
+                    *byte
+                };
+                length += 1;
             }
-        })
+            starts_word = *byte == b'_';
+            remaining = rest;
+        }
+        Self { bytes, length }
+    }
+
+    #[inline]
+    fn matches(&self, key: &[u8]) -> bool {
+        self.length == key.len() && self.bytes.first() == key.first() && self.bytes.starts_with(key)
     }
 }
 

@@ -157,7 +157,7 @@ pub fn events(
     budget: &Budget,
 ) -> Result<Events, HecError> {
     let fail = |event| move |reason| HecError { reason, event };
-    let body = String::from_utf8_lossy(body);
+    let body = crate::lenient::decode_utf8(body);
     let mut parser = JsonParser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
     let mut elements = ElementCounter::new(budget);
     let (mut items, mut others, mut count) = (RequestBuilder::new(budget), 0, 0);
@@ -227,7 +227,7 @@ pub fn raw(
     budget: &Budget,
 ) -> Result<Vec<u8>, HecError> {
     let fail = |reason| HecError { reason, event: 0 };
-    let text = String::from_utf8_lossy(body);
+    let text = crate::lenient::decode_utf8(body);
     let lines = by_line.then(|| text.lines()).into_iter().flatten();
     let lines = lines.chain((!by_line).then_some(&*text));
     let mut lines = lines.filter(|line| !line.is_empty()).peekable();

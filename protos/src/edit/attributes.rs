@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use super::splice::SpliceBuffer;
 use crate::AttributeValue;
-use crate::field::{self, Fields, Value, write_bytes};
+use crate::attribute::split_key_value;
+use crate::field::{self, Fields, write_bytes};
 use crate::varint;
 
 /// An encoded attribute value.
@@ -13,11 +14,13 @@ pub struct Encoded<'a>(Cow<'a, [u8]>);
 
 impl<'a> Encoded<'a> {
     /// Returns a view of the value.
+    #[inline]
     pub fn view(&self) -> AttributeValue<'_> {
         AttributeValue::new(&self.0)
     }
 
     /// Borrows the value.
+    #[inline]
     pub fn lend(&self) -> Encoded<'_> {
         Encoded(Cow::Borrowed(&self.0))
     }
@@ -95,7 +98,8 @@ pub struct AttributeList<'a> {
 
 #[derive(Debug)]
 struct AttributeEntry<'a> {
-    key: &'a str,
+    /// Bytes, because most keys are only compared and need no UTF-8 validation.
+    key: &'a [u8],
     value: Encoded<'a>,
     /// The original field, or `None` for a new attribute.
     raw: Option<&'a [u8]>,
@@ -112,25 +116,29 @@ enum EntryState {
 impl<'a> AttributeList<'a> {
     /// Returns the value of a key.
     pub fn get(&self, key: &str) -> Option<&Encoded<'a>> {
-        self.iter()
-            .find(|(found, _)| *found == key)
-            .map(|(_, value)| value)
+        self.position(key).map(|index| &self.entries[index].value)
+    }
+
+    #[inline]
+    fn position(&self, key: &str) -> Option<usize> {
+        self.entries
+            .iter()
+            .position(|entry| entry.key == key.as_bytes() && entry.state != EntryState::Removed)
     }
 
     /// Iterates over keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&'a str, &Encoded<'a>)> {
         let left = |entry: &&AttributeEntry<'_>| entry.state != EntryState::Removed;
         let left = self.entries.iter().filter(left);
-        left.map(|entry| (entry.key, &entry.value))
+        left.map(|entry| (field::utf8(entry.key), &entry.value))
     }
 
     /// Inserts or replaces a value.
     pub fn set(&mut self, key: &'a str, value: Encoded<'a>) {
-        let mut left = self.entries.iter_mut();
-        match left.find(|entry| entry.state != EntryState::Removed && entry.key == key) {
-            Some(entry) => entry.change(value),
+        match self.position(key) {
+            Some(index) => self.entries[index].change(value),
             None => self.entries.push(AttributeEntry {
-                key,
+                key: key.as_bytes(),
                 value,
                 raw: None,
                 state: EntryState::Changed,
@@ -145,7 +153,7 @@ impl<'a> AttributeList<'a> {
     ) {
         for entry in &mut self.entries {
             if entry.state != EntryState::Removed
-                && let Some(value) = change(entry.key, entry.value.view())
+                && let Some(value) = change(field::utf8(entry.key), entry.value.view())
             {
                 entry.change(value);
             }
@@ -154,14 +162,15 @@ impl<'a> AttributeList<'a> {
 
     /// Removes a key.
     pub fn remove(&mut self, key: &str) {
-        let mut is_first = true;
-        self.retain(|found| found != key || !std::mem::take(&mut is_first));
+        if let Some(index) = self.position(key) {
+            self.entries[index].state = EntryState::Removed;
+        }
     }
 
     /// Removes the keys for which `keep` is false.
     pub fn retain(&mut self, mut keep: impl FnMut(&str) -> bool) {
         for entry in &mut self.entries {
-            if entry.state != EntryState::Removed && !keep(entry.key) {
+            if entry.state != EntryState::Removed && !keep(field::utf8(entry.key)) {
                 entry.state = EntryState::Removed;
             }
         }
@@ -178,14 +187,7 @@ impl<'a> AttributeList<'a> {
             let Some(attribute) = field.value.bytes().filter(|_| field.number == number) else {
                 continue;
             };
-            let (mut key, mut value) = ("", &[][..]);
-            for part in Fields::new(attribute) {
-                match (part.number, part.value) {
-                    (1, Value::Bytes(bytes)) => key = field::utf8(bytes),
-                    (2, Value::Bytes(bytes)) => value = bytes,
-                    _ => {}
-                }
-            }
+            let (key, value) = split_key_value(attribute);
             self.entries.push(AttributeEntry {
                 key,
                 value: Encoded(Cow::Borrowed(value)),
@@ -236,7 +238,7 @@ impl<'a> AttributeEntry<'a> {
 
     fn encode(&self, out: &mut Vec<u8>, number: u32) {
         let field = |length: usize| 1 + varint::len(length as u64) + length;
-        let (key, value) = (self.key.as_bytes(), &self.value.0);
+        let (key, value) = (self.key, &self.value.0);
         varint::write(out, u64::from(number) << 3 | 2);
         varint::write(out, (field(key.len()) + field(value.len())) as u64);
         write_bytes(out, 1, key);

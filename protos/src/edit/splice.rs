@@ -1,6 +1,5 @@
 //! Copies a buffer while replacing ranges of it.
 
-use std::iter;
 use std::ops::Range;
 
 use crate::field::{Field, Fields, write_bytes};
@@ -89,8 +88,8 @@ impl<'a> SpliceBuffer<'a> {
     fn set_length(&mut self, at: usize, width: usize, mut len: u64) {
         let needed = varint::len(len);
         if needed > width {
-            self.out.splice(at..at, iter::repeat_n(0, needed - width));
-        } else {
+            (width..needed).for_each(|_| self.out.insert(at, 0));
+        } else if needed < width {
             self.out.drain(at..at + width - needed);
         }
         let bytes = &mut self.out[at..at + needed];

@@ -28,16 +28,53 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Returns the next byte after any whitespace.
+    #[inline(always)]
     pub(crate) fn peek(&mut self) -> Option<u8> {
-        let rest = &self.text.as_bytes()[self.at..];
-        let space = rest
-            .iter()
-            .take_while(|byte| matches!(byte, b' ' | b'\n' | b'\r' | b'\t'));
-        self.at += space.count();
-        self.text.as_bytes().get(self.at).copied()
+        loop {
+            let byte = *self.text.as_bytes().get(self.at)?;
+            if byte > b' ' || !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
+                return Some(byte);
+            }
+            self.at += 1;
+        }
+    }
+
+    /// Consumes `token` if it is next.
+    #[inline(always)]
+    pub(super) fn take_token(&mut self, token: &str) -> Option<()> {
+        self.peek();
+        let is_next = self.text.as_bytes()[self.at..].starts_with(token.as_bytes());
+        is_next.then(|| self.at += token.len())
+    }
+
+    /// Consumes an integer if it is at most `max` and consists of up to 19 digits, with or without quotes.
+    #[inline]
+    pub(super) fn take_plain_integer(&mut self, max: i128) -> Option<u64> {
+        let is_quoted = self.peek()? == b'"';
+        let rest = &self.text.as_bytes()[self.at + usize::from(is_quoted)..];
+
+        let mut value = 0u64;
+        let mut length = 0;
+        while let Some(digit @ b'0'..=b'9') = rest.get(length).copied() {
+            value = value.wrapping_mul(10).wrapping_add(u64::from(digit & 0xf));
+            length += 1;
+        }
+
+        let is_complete = match rest.get(length)? {
+            b'"' => is_quoted,
+            b'.' | b'e' | b'E' => false,
+            _ => !is_quoted,
+        };
+        let is_plain = length == 1 || (2..=19).contains(&length) && rest[0] != b'0';
+        if !is_complete || !is_plain || i128::from(value) > max {
+            return None;
+        }
+        self.at += length + 2 * usize::from(is_quoted);
+        Some(value)
     }
 
     /// Consumes the expected byte.
+    #[inline]
     pub(super) fn expect(&mut self, byte: u8, name: &'static str) -> Result<(), JsonError> {
         if self.peek() != Some(byte) {
             return Err(self.error(Problem::Syntax(name)));
@@ -47,6 +84,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Consumes the `{` or `[` that opens an object or array.
+    #[inline]
     pub(crate) fn open(&mut self, byte: u8, name: &'static str) -> Result<(), JsonError> {
         if self.peek() != Some(byte) {
             return Err(self.error(Problem::Type(name)));
@@ -56,6 +94,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Returns the next key of an object, or `None` at its end. `first` is true for the first call.
+    #[inline]
     pub(crate) fn key(&mut self, first: bool) -> Result<Option<Cow<'a, str>>, JsonError> {
         if !self.more(b'}', first, "a comma or the end of the object")? {
             return Ok(None);
@@ -69,10 +108,12 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Returns whether an array has another element. `first` is true for the first call.
+    #[inline]
     pub(crate) fn element(&mut self, first: bool) -> Result<bool, JsonError> {
         self.more(b']', first, "a comma or the end of the array")
     }
 
+    #[inline]
     fn more(&mut self, end: u8, first: bool, name: &'static str) -> Result<bool, JsonError> {
         match self.peek() {
             Some(byte) if byte == end => {
@@ -85,6 +126,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Consumes `null` if it is next.
+    #[inline]
     pub(crate) fn null(&mut self) -> Result<bool, JsonError> {
         if self.peek() != Some(b'n') {
             return Ok(false);
@@ -120,6 +162,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Consumes a string.
+    #[inline]
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
         self.expect(b'"', "a string")?;
         let start = self.at;
@@ -132,32 +175,48 @@ impl<'a> JsonParser<'a> {
         self.escaped().map(Cow::Owned)
     }
 
+    /// Consumes a string and appends its unescaped content to `out`.
+    #[inline]
+    pub(super) fn append_string(&mut self, out: &mut Vec<u8>) -> Result<(), JsonError> {
+        self.expect(b'"', "a string")?;
+        self.unescape(|part| out.extend_from_slice(part.as_bytes()))
+    }
+
     /// Consumes characters up to the next quote, escape or control character.
+    #[inline(always)]
     fn plain(&mut self) -> &'a str {
         let start = self.at;
-        let rest = &self.text.as_bytes()[start..];
-        let special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20);
-        self.at += rest.iter().position(special).unwrap_or(rest.len());
+        self.at += plain_len(&self.text.as_bytes()[start..]);
         &self.text[start..self.at]
     }
 
+    #[inline(never)]
     fn escaped(&mut self) -> Result<String, JsonError> {
         let mut string = String::new();
+        self.unescape(|part| string.push_str(part))?;
+        Ok(string)
+    }
+
+    /// Consumes the rest of a string, and passes its content to `append` in parts.
+    #[inline]
+    fn unescape(&mut self, mut append: impl FnMut(&str)) -> Result<(), JsonError> {
         loop {
-            string.push_str(self.plain());
+            append(self.plain());
             match self.text.as_bytes().get(self.at) {
                 Some(b'"') => {
                     self.at += 1;
-                    return Ok(string);
+                    return Ok(());
                 }
-                Some(b'\\') => string.push(self.escape()?),
+                Some(b'\\') => append(self.escape()?.encode_utf8(&mut [0; 4])),
                 _ => return Err(self.error(Problem::Syntax("the end of the string"))),
             }
         }
     }
 
+    #[inline]
     fn escape(&mut self) -> Result<char, JsonError> {
-        let error = self.error(Problem::Syntax("an escape sequence"));
+        let start = self.at;
+        let error = || JsonError::new(start, Problem::Syntax("an escape sequence"));
         let letter = self.text.as_bytes().get(self.at + 1).copied();
         let char = match letter {
             Some(byte @ (b'"' | b'\\' | b'/')) => char::from(byte),
@@ -166,8 +225,8 @@ impl<'a> JsonParser<'a> {
             Some(b'n') => '\n',
             Some(b'r') => '\r',
             Some(b't') => '\t',
-            Some(b'u') => return self.unicode().ok_or(error),
-            _ => return Err(error),
+            Some(b'u') => return self.unicode().ok_or_else(error),
+            _ => return Err(error()),
         };
         self.at += 2;
         Ok(char)
@@ -253,6 +312,31 @@ impl<'a> JsonParser<'a> {
     }
 }
 
+fn is_special(byte: &u8) -> bool {
+    matches!(byte, b'"' | b'\\' | 0..0x20)
+}
+
+/// Number of bytes before the first quote, backslash or control character. Tests eight bytes at once.
+#[inline(always)]
+fn plain_len(text: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 0xff;
+    // A borrow can also mark later bytes, but the first mark is exact.
+    let mark_below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
+
+    let mut rest = text;
+    while let Some((word, tail)) = rest.split_first_chunk::<8>() {
+        let word = u64::from_le_bytes(*word);
+        let marks = mark_below(word, 0x20)
+            | mark_below(word ^ (ONES * u64::from(b'"')), 1)
+            | mark_below(word ^ (ONES * u64::from(b'\\')), 1);
+        if marks != 0 {
+            return text.len() - rest.len() + marks.trailing_zeros() as usize / 8;
+        }
+        rest = tail;
+    }
+    text.len() - rest.len() + rest.iter().position(is_special).unwrap_or(rest.len())
+}
+
 /// Length of the JSON number at the start of `text`.
 pub(super) fn number_len(text: &[u8]) -> Option<usize> {
     let digits = |at: usize| {
@@ -283,7 +367,17 @@ pub(super) fn number_len(text: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn word_scan_equals_byte_scan(text in prop::collection::vec(any::<u8>(), 0..40)) {
+            let expected = text.iter().position(is_special).unwrap_or(text.len());
+            prop_assert_eq!(plain_len(&text), expected);
+        }
+    }
 
     fn string(json: &str) -> Result<String, JsonError> {
         let mut parser = JsonParser::new(json.as_bytes())?;

@@ -7,10 +7,13 @@
 //! Duplicate keys behave as in protobuf and the Collector: arrays and messages are merged, and
 //! otherwise the last value wins.
 
+use std::ops::Range;
+
 use super::error::{JsonError, Problem};
 use super::parser::JsonParser;
 use super::scalar;
 use crate::Budget;
+use crate::field::{patch_length, write_bytes};
 use crate::schema::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 use crate::varint;
 
@@ -41,6 +44,8 @@ pub(super) fn valid_items(
         parser: JsonParser::new(json)?,
         out: Vec::with_capacity(json.len() / 2),
         marks: Vec::new(),
+        unsorted_content: Vec::new(),
+        field_ranges: Vec::new(),
         levels: budget.levels(),
         elements_left: budget.elements,
         elements: budget.elements,
@@ -70,6 +75,9 @@ struct OtlpJsonReader<'a> {
     out: Vec<u8>,
     /// Number and start offset of each field in the open objects.
     marks: Vec<(u32, usize)>,
+    /// Buffers that `sort_fields` reuses.
+    unsorted_content: Vec<u8>,
+    field_ranges: Vec<(u32, Range<usize>)>,
     levels: usize,
     elements_left: u64,
     elements: u64,
@@ -99,6 +107,7 @@ fn by_old_name(name: MessageName, key: &str) -> Option<&'static FieldDescriptor>
 }
 
 impl OtlpJsonReader<'_> {
+    #[inline]
     fn check_size(&self) -> Result<(), JsonError> {
         if self.out.len() as u64 > self.bytes_max {
             return Err(self.parser.error(Problem::Memory(self.bytes_max)));
@@ -194,17 +203,23 @@ impl OtlpJsonReader<'_> {
 
     /// Sorts the fields of the object at `start` by number and removes replaced ones.
     fn sort_fields(&mut self, start: usize, first_mark: usize) {
-        let marks = &mut self.marks[first_mark..];
+        let marks = &self.marks[first_mark..];
         let is_whole = marks.first().is_none_or(|(number, _)| *number != REPLACED);
         if !is_whole || !marks.is_sorted() {
-            let content = self.out.split_off(start);
-            let ends = marks[1..].iter().map(|mark| mark.1 - start);
-            let ends: Vec<usize> = ends.chain([content.len()]).collect();
-            let mut fields: Vec<_> = marks.iter().zip(ends).collect();
-            fields.retain(|((number, _), _)| *number != REPLACED);
-            fields.sort_by_key(|((number, _), _)| *number);
-            for ((_, mark), end) in fields {
-                self.out.extend_from_slice(&content[mark - start..end]);
+            let ends = marks[1..].iter().map(|mark| mark.1).chain([self.out.len()]);
+            for (&(number, offset), end) in marks.iter().zip(ends) {
+                if number != REPLACED {
+                    self.field_ranges
+                        .push((number, offset - start..end - start));
+                }
+            }
+            self.field_ranges.sort_by_key(|(number, _)| *number);
+
+            self.unsorted_content.clear();
+            self.unsorted_content.extend_from_slice(&self.out[start..]);
+            self.out.truncate(start);
+            for (_, range) in self.field_ranges.drain(..) {
+                self.out.extend_from_slice(&self.unsorted_content[range]);
             }
         }
         self.marks.truncate(first_mark);
@@ -223,12 +238,78 @@ impl OtlpJsonReader<'_> {
         while self.parser.element(first)? {
             if holds_items(field) {
                 self.item(field, level)?;
-            } else {
+            } else if !self.try_scalar_attribute(field, level) {
                 self.value(field, level)?;
             }
             first = false;
         }
         Ok(())
+    }
+
+    /// Appends the next value if it is an attribute with a scalar value, spelled as SDKs do. Such
+    /// attributes are most of a request. All other input and all errors are left to the general path.
+    fn try_scalar_attribute(&mut self, field: &FieldDescriptor, level: usize) -> bool {
+        /// The `KeyValue` and its `AnyValue`.
+        const OBJECTS: usize = 2;
+        let is_attribute = matches!(field.kind, FieldKind::Message(MessageName::KeyValue));
+        if !is_attribute || level + OBJECTS > self.levels || self.elements_left < OBJECTS as u64 {
+            return false;
+        }
+
+        let checkpoint = self.parser.clone();
+        let length = self.out.len();
+        if self.append_scalar_attribute(field.number).is_some() && self.check_size().is_ok() {
+            self.elements_left -= OBJECTS as u64;
+            return true;
+        }
+
+        self.parser = checkpoint;
+        self.out.truncate(length);
+        false
+    }
+
+    fn append_scalar_attribute(&mut self, number: u32) -> Option<()> {
+        self.parser.take_token("{")?;
+        self.parser.take_token(r#""key":"#)?;
+        let key = self.parser.string().ok().filter(|key| !key.is_empty())?;
+        self.parser.take_token(",")?;
+        self.parser.take_token(r#""value":"#)?;
+        self.parser.take_token("{")?;
+
+        self.key(number, 2);
+        let attribute_start = self.begin();
+        write_bytes(&mut self.out, 1, key.as_bytes());
+        self.key(2, 2);
+        let value_start = self.begin();
+
+        if self.parser.take_token(r#""stringValue":"#).is_some() {
+            self.key(1, 2);
+            self.append_string().ok()?;
+        } else if self.parser.take_token(r#""intValue":"#).is_some() {
+            self.key(3, 0);
+            self.scalar(FieldKind::Int64).ok()?;
+        } else if self.parser.take_token(r#""boolValue":"#).is_some() {
+            self.key(2, 0);
+            self.scalar(FieldKind::Bool).ok()?;
+        } else {
+            self.parser.take_token(r#""doubleValue":"#)?;
+            self.key(4, 1);
+            self.scalar(FieldKind::Double).ok()?;
+        }
+
+        self.finish(value_start);
+        self.finish(attribute_start);
+        self.parser.take_token("}")?;
+        self.parser.take_token("}")
+    }
+
+    /// Appends a length-prefixed string. Returns whether it is empty.
+    #[inline]
+    fn append_string(&mut self) -> Result<bool, JsonError> {
+        let start = self.begin();
+        self.parser.append_string(&mut self.out)?;
+        self.finish(start);
+        Ok(self.out.len() == start)
     }
 
     /// Appends an item, or skips it if it is well-formed JSON with an invalid value.
@@ -277,6 +358,7 @@ impl OtlpJsonReader<'_> {
                 self.finish(start);
                 false
             }
+            FieldKind::Text if self.parser.peek() == Some(b'"') => self.append_string()?,
             FieldKind::Text => {
                 let text = scalar::text(&mut self.parser)?;
                 self.bytes(text.as_bytes())
@@ -292,8 +374,10 @@ impl OtlpJsonReader<'_> {
                 self.bytes(&bytes)
             }
             FieldKind::Id(_) => {
-                let bytes = scalar::id(&mut self.parser)?;
-                self.bytes(&bytes)
+                let start = self.begin();
+                scalar::append_id(&mut self.parser, &mut self.out)?;
+                self.finish(start);
+                self.out.len() == start
             }
             kind => self.scalar(kind)?,
         };
@@ -322,26 +406,22 @@ impl OtlpJsonReader<'_> {
         Ok(())
     }
 
+    #[inline]
     fn key(&mut self, number: u32, wire_type: u8) {
         varint::write(&mut self.out, u64::from(number) << 3 | u64::from(wire_type));
     }
 
     /// Reserves one byte for a length prefix.
+    #[inline]
     fn begin(&mut self) -> usize {
         self.out.push(0);
         self.out.len()
     }
 
     /// Writes the length of the content that starts at `start`.
+    #[inline]
     fn finish(&mut self, start: usize) {
-        let len = self.out.len() - start;
-        if let Ok(byte @ 0..0x80) = u8::try_from(len) {
-            self.out[start - 1] = byte;
-            return;
-        }
-        let mut prefix = Vec::with_capacity(varint::len(len as u64));
-        varint::write(&mut prefix, len as u64);
-        self.out.splice(start - 1..start, prefix);
+        patch_length(&mut self.out, start);
     }
 
     /// Appends length-prefixed bytes. Returns whether they are empty.

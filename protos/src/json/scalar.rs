@@ -18,7 +18,22 @@ const BASE64_URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, CONFIG);
 
 /// Reads an integer between `low` and `high` from a number or string. A fraction or exponent is
 /// allowed if the value is integral.
+#[inline]
 pub(super) fn integer(
+    parser: &mut JsonParser<'_>,
+    low: i128,
+    high: i128,
+    name: &'static str,
+) -> Result<i128, JsonError> {
+    if low <= 0
+        && let Some(value) = parser.take_plain_integer(high)
+    {
+        return Ok(value.into());
+    }
+    integer_in_any_notation(parser, low, high, name)
+}
+
+fn integer_in_any_notation(
     parser: &mut JsonParser<'_>,
     low: i128,
     high: i128,
@@ -107,20 +122,44 @@ pub(super) fn double(parser: &mut JsonParser<'_>) -> Result<f64, JsonError> {
     }
 }
 
+/// The value of each hexadecimal digit, and 0xff for other bytes. IDs are random, so branches would
+/// be mispredicted.
+static HEX_VALUES: [u8; 256] = {
+    let mut values = [0xff; 256];
+    let mut value = 0;
+    while value < 16 {
+        values[b"0123456789abcdef"[value] as usize] = value as u8;
+        values[b"0123456789ABCDEF"[value] as usize] = value as u8;
+        value += 1;
+    }
+    values
+};
+
 /// Reads a hexadecimal ID.
 pub(super) fn id(parser: &mut JsonParser<'_>) -> Result<Vec<u8>, JsonError> {
+    let mut id = Vec::new();
+    append_id(parser, &mut id)?;
+    Ok(id)
+}
+
+/// Reads a hexadecimal ID and appends its bytes to `out`.
+pub(super) fn append_id(parser: &mut JsonParser<'_>, out: &mut Vec<u8>) -> Result<(), JsonError> {
     let start = parser.offset();
     let text = text(parser)?;
-    let error = || JsonError::new(start, Problem::Hex);
-    if !text.len().is_multiple_of(2) {
-        return Err(error());
+    let (pairs, odd_digit) = text.as_bytes().as_chunks::<2>();
+
+    let mut all_bits = 0u8;
+    out.extend(pairs.iter().map(|pair| {
+        let high = HEX_VALUES[usize::from(pair[0])];
+        let low = HEX_VALUES[usize::from(pair[1])];
+        all_bits |= high | low;
+        high << 4 | low
+    }));
+
+    if all_bits > 0xf || !odd_digit.is_empty() {
+        return Err(JsonError::new(start, Problem::Hex));
     }
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    text.as_bytes()
-        .chunks_exact(2)
-        .map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?))
-        .collect::<Option<_>>()
-        .ok_or_else(error)
+    Ok(())
 }
 
 /// Reads base64 in either alphabet.
@@ -152,7 +191,24 @@ pub(super) fn text<'a>(
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn plain_integers_equal_the_general_path(
+            json in r#" ?"?(-|0|||)([0-9]{0,3}|[0-9]{18,21})(\.0|e1|||)"?[,} ]?"#,
+            max in prop_oneof![Just(500u64), Just(u64::MAX)],
+        ) {
+            let mut fast = parser(&json);
+            let mut general = parser(&json);
+            let expected = integer_in_any_notation(&mut general, -5, max.into(), "n");
+
+            prop_assert_eq!(integer(&mut fast, -5, max.into(), "n"), expected);
+            prop_assert_eq!(fast.offset(), general.offset());
+        }
+    }
 
     fn parser(json: &str) -> JsonParser<'_> {
         JsonParser::new(json.as_bytes()).unwrap()

@@ -124,6 +124,29 @@ proptest! {
     }
 
     #[test]
+    fn scalar_attributes_equal_the_general_path(
+        key in r#""(|a|é\\n|k{130})"|null"#,
+        value in prop_oneof![
+            r#""stringValue": ?("(|a|\\"\\ud83d|\\x|v{120,130})"|null|1)"#,
+            r#""(int|double|bool)Value":(-?[0-9]{1,20}|"[0-9]"|1\.5|true|false|null)"#,
+        ],
+        extra in r#"|||,"intValue":1"#,
+        elements in 3..16u64,
+        heap in 0..900u64,
+    ) {
+        let convert = |colon: &str| {
+            let attribute = format!(r#"{{"key"{colon}{key},"value":{{{value}{extra}}}}}"#);
+            let resource = format!(r#"{{"attributes":[{attribute},{attribute}]}}"#);
+            let json = format!(r#"{{"resourceLogs":[{{"resource":{resource}}}]}}"#);
+            let budget = Budget { elements, heap, ..Budget::default() };
+            to_protobuf(Signal::Logs, json.as_bytes(), &budget)
+        };
+
+        // Only the general path accepts whitespace before a colon.
+        prop_assert_eq!(convert(": "), convert(" :"));
+    }
+
+    #[test]
     fn corrupt_json_yields_valid_request_or_error(
         request in arbitrary::traces(),
         at in 0.0..1.0,

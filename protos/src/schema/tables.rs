@@ -5,7 +5,7 @@ use super::FieldKind::{
     Text, Uint32, Uint64,
 };
 use super::enums::{SEVERITY, SPAN_KIND, STATUS_CODE, TEMPORALITY, UNNAMED};
-use super::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
+use super::{FieldDescriptor, FieldKind, FieldLabel, JsonName, MessageName};
 
 const TRACE_ID: FieldKind = Id(16);
 
@@ -109,6 +109,7 @@ const fn labelled(
     FieldDescriptor {
         number,
         name,
+        json_name: JsonName::from_snake_case(name),
         kind,
         label,
     }

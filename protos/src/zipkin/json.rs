@@ -36,7 +36,7 @@ fn each_span<S>(
     parse: fn(&mut JsonParser<'_>, &mut ElementCounter) -> Result<S>,
     mut handle: impl FnMut(Result<S>) -> Result<()>,
 ) -> Result<()> {
-    let text = String::from_utf8_lossy(body);
+    let text = crate::lenient::decode_utf8(body);
     let mut parser = JsonParser::new(text.as_bytes())?;
     list(&mut parser, |parser| {
         let start = parser.clone();
