@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 pub use autodiscover::{ContainerCondition, apply_hints};
 pub use metadata::{ContainerIndex, ContainerMetadata, FileMetadata, NodeMetadata, container_id};
-use protos::{lenient::repair_json, otlp::Message};
+use protos::lenient::repair_json;
 use serde_json::{json, value::RawValue};
 
 use crate::{EntryError, LogEntry, Map, SettingError, Value, settings::OperatorSettings};
@@ -76,7 +76,7 @@ fn encode_event(mut event: Event, now: u64) -> Vec<u8> {
     }
     entry.body = event.into();
     finish(&mut entry);
-    crate::encode::record(entry).encode_to_vec()
+    crate::encode::encode_record(&entry)
 }
 
 /// Prepares an entry for encoding after its event has changed.

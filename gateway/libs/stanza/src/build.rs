@@ -213,7 +213,7 @@ fn kind(
         "beats_multiline" => return beats::multiline::build(settings, compile),
         "beats_processors" => return beats::processors::build(settings, compile),
         "beats_select" => beats::select::build(settings, compile),
-        "container" => parse::container(settings),
+        "container" => return parse::container(settings),
         "copy" => transform::copy(settings, false),
         "csv_parser" => parse::csv(settings),
         "filter" => return filter(settings, compile),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Map, Value, beats::FileMetadata};
+use crate::{SharedMap, Value, beats::FileMetadata};
 
 /// A log entry, before it is encoded as a log record.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,9 +29,9 @@ pub struct LogEntry {
     /// from U+F780.
     pub is_raw: bool,
     /// The attributes. Always an object.
-    pub attributes: Value,
+    pub attributes: SharedMap,
     /// The resource attributes. Always an object.
-    pub resource: Value,
+    pub resource: SharedMap,
     /// Whether the container runtime marked the line as partial, or `None` if it is not a container
     /// log.
     pub goes_on: Option<bool>,
@@ -86,10 +86,16 @@ fn heap_bytes(value: &Value) -> usize {
 }
 
 impl LogEntry {
-    /// Estimates the memory of the entry.
-    pub(crate) fn memory_size(&self) -> usize {
-        let values = [&self.body, &self.attributes, &self.resource];
-        size_of::<Self>() + values.into_iter().map(heap_bytes).sum::<usize>()
+    /// Estimates the memory of the entry, without the maps that it shares with `previous`.
+    pub(crate) fn memory_size(&self, previous: Option<&Self>) -> usize {
+        let mut bytes = size_of::<Self>() + heap_bytes(&self.body);
+        if previous.is_none_or(|previous| !self.attributes.is_clone_of(&previous.attributes)) {
+            bytes += heap_bytes(&self.attributes);
+        }
+        if previous.is_none_or(|previous| !self.resource.is_clone_of(&previous.resource)) {
+            bytes += heap_bytes(&self.resource);
+        }
+        bytes
     }
 
     /// Creates an entry that has only a body.
@@ -106,8 +112,8 @@ impl LogEntry {
             scope_name: String::new(),
             body: body.into(),
             is_raw: false,
-            attributes: Value::Object(Map::new()),
-            resource: Value::Object(Map::new()),
+            attributes: SharedMap::default(),
+            resource: SharedMap::default(),
             goes_on: None,
             path: None,
             metadata: None,
@@ -117,7 +123,7 @@ impl LogEntry {
 
     /// Sets an attribute.
     pub fn set_attribute(&mut self, name: &str, value: impl Into<Value>) {
-        if let Value::Object(attributes) = &mut self.attributes {
+        if let Value::Object(attributes) = &mut *self.attributes {
             attributes.insert(name.to_owned(), value.into());
         }
     }

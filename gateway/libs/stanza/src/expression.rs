@@ -183,8 +183,8 @@ mod tests {
             0,
             (0, 0),
         );
-        entry.attributes = json!({"log.file.path": "/var/log/a.log", "level": "Warn", "f": 1.5});
-        entry.resource = json!({"env": "prod"});
+        *entry.attributes = json!({"log.file.path": "/var/log/a.log", "level": "Warn", "f": 1.5});
+        *entry.resource = json!({"env": "prod"});
         entry
     }
 

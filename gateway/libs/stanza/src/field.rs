@@ -95,16 +95,34 @@ impl EntryField {
     /// Sets the field. An object is merged into an existing one, and any other value on the path is
     /// replaced.
     pub fn set(&self, entry: &mut LogEntry, value: Value) {
-        let mut place = self.root.of_mut(entry);
-        for key in &self.keys {
-            place = object(place).entry(key.as_str()).or_insert(Value::Null);
-        }
+        let place = self.get_or_insert(entry);
         match value {
             Value::Object(entries) => object(place).extend(entries),
             // The attributes and the resource must remain objects.
             _ if self.keys.is_empty() && self.root != FieldRoot::Body => {}
             value => *place = value,
         }
+    }
+
+    /// Like [`Self::set`] with an object of these fields.
+    pub(crate) fn merge(&self, entry: &mut LogEntry, fields: Vec<(String, Value)>) {
+        if *self == Self::ATTRIBUTES {
+            entry.attributes.insert_all(fields.into_iter());
+            return;
+        }
+
+        match self.get_or_insert(entry) {
+            Value::Object(map) => map.extend(fields),
+            other => *other = Value::Object(fields.into_iter().collect()),
+        }
+    }
+
+    fn get_or_insert<'e>(&self, entry: &'e mut LogEntry) -> &'e mut Value {
+        self.keys
+            .iter()
+            .fold(self.root.of_mut(entry), |parent, key| {
+                object(parent).entry(key.as_str()).or_insert(Value::Null)
+            })
     }
 
     /// Removes and returns the field's value.
@@ -256,7 +274,7 @@ mod tests {
         set(&mut entry, "attributes.b", json!({"d": 3}));
         set(&mut entry, "attributes.a.x", json!(4));
         assert_eq!(
-            entry.attributes,
+            *entry.attributes,
             json!({"a": {"x": 4}, "b": {"c": 2, "d": 3}})
         );
         set(&mut entry, "body.m", json!("n"));
@@ -269,6 +287,6 @@ mod tests {
             EntryField::ATTRIBUTES.take(&mut entry),
             Some(json!({"a": {"x": 4}, "b": {"d": 3}}))
         );
-        assert_eq!(entry.attributes, json!({}));
+        assert_eq!(*entry.attributes, json!({}));
     }
 }

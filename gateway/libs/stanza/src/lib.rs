@@ -20,9 +20,11 @@ mod error;
 mod expression;
 mod field;
 pub mod journal_cursor;
+mod json;
 mod operators;
 mod pipeline;
 mod settings;
+mod shared_map;
 mod splitter;
 pub mod syslog;
 mod template;
@@ -35,7 +37,9 @@ pub use error::{
 };
 pub use expression::CompileError;
 pub use field::EntryField;
+use json::parse_json;
 pub use pipeline::{OperatorPipeline, PipelineState};
+pub use shared_map::SharedMap;
 pub use splitter::{EntryBoundary, EntrySplitter, Piece, SplitConfig};
 pub use template::AttributeTemplates;
 pub use variable_expression::VariableExpression;
@@ -48,13 +52,3 @@ pub const FILE_PATH: &str = "log.file.path";
 
 /// The attribute that holds the offset of an entry's first line in its file.
 pub const FILE_OFFSET: &str = "log.file.record_offset";
-
-/// Parses JSON as Go does, which accepts escapes of lone surrogates.
-fn parse_json(text: &str) -> serde_json::Result<Value> {
-    const TREE_BYTES_MAX: usize = 64 << 20;
-    if protos::json_tree_size(text.as_bytes()) > TREE_BYTES_MAX {
-        let message = format!("parsing it needs more than {TREE_BYTES_MAX} bytes of memory");
-        return Err(serde_json::Error::io(std::io::Error::other(message)));
-    }
-    serde_json::from_str(&protos::lenient::replace_lone_surrogates(text))
-}

@@ -9,7 +9,10 @@ use crate::{
     beats::multiline::{MultilineOperator, PartialEvent},
     build,
     expression::Expression,
-    operators::recombine::{PendingBatch, RecombineError, RecombineOperator},
+    operators::{
+        container::ContainerCache,
+        recombine::{PendingBatch, RecombineError, RecombineOperator},
+    },
 };
 
 /// Maximum number of errors retained until they are collected. A misconfigured operator fails on
@@ -38,8 +41,13 @@ pub(crate) struct Operator {
 /// Modifies an entry.
 pub(crate) type Change = Box<dyn Fn(&mut LogEntry) -> Result<(), EntryError> + Send + Sync>;
 
+/// Parses a container log line.
+type ContainerChange =
+    Box<dyn Fn(&mut LogEntry, &mut ContainerCache) -> Result<(), EntryError> + Send + Sync>;
+
 pub(crate) enum OperatorKind {
     Change(Change),
+    Container(ContainerChange),
     /// Modifies an entry, and returns whether to keep it.
     Retain(Box<dyn Fn(&mut LogEntry) -> bool + Send + Sync>),
     /// Drops a fraction of the matching entries.
@@ -63,6 +71,7 @@ pub struct PipelineState {
     pub(crate) held: BTreeMap<(usize, String), PendingBatch>,
     /// The incomplete events of `beats_multiline`, by the index of the operator.
     partial: BTreeMap<usize, PartialEvent>,
+    container_cache: ContainerCache,
     done: Vec<LogEntry>,
     /// The number of entries in `done` that have been measured, and their size.
     measured: (usize, usize),
@@ -184,6 +193,7 @@ impl OperatorPipeline {
             Err(error) => Err(error.into()),
             Ok(true) => match &operator.kind {
                 OperatorKind::Change(change) => change(&mut entry),
+                OperatorKind::Container(parse) => parse(&mut entry, &mut state.container_cache),
                 OperatorKind::Retain(retain) => {
                     if !retain(&mut entry) {
                         return state.drop("filtered");
@@ -282,11 +292,12 @@ impl PipelineState {
     /// Estimates the memory of the fully processed entries.
     pub fn done_bytes(&mut self) -> usize {
         let (count, bytes) = self.measured;
+        let mut previous = None;
         let added: usize = self
             .done
             .iter()
             .skip(count)
-            .map(LogEntry::memory_size)
+            .map(|entry| entry.memory_size(previous.replace(entry)))
             .sum();
         self.measured = (self.done.len(), bytes + added);
         bytes + added
@@ -323,10 +334,10 @@ impl PipelineState {
                 None => break,
             }
         }
-        let is_ready = |entry: &mut LogEntry| entry.lines.1 < bound;
-        let ready = self.done.extract_if(.., is_ready).collect();
-        // An idle file would otherwise keep the capacity of its largest batch.
-        self.done.shrink_to(2 * self.done.len());
+        let is_held = |entry: &mut LogEntry| entry.lines.1 >= bound;
+        let held_back = self.done.extract_if(.., is_held).collect();
+        // The buffer leaves with the entries, so an idle file does not keep its capacity.
+        let ready = std::mem::replace(&mut self.done, held_back);
         self.measured = (0, 0);
         (ready, bound)
     }

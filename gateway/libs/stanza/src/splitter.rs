@@ -147,6 +147,28 @@ impl EntrySplitter {
         self.ends.push_back((self.text.len(), number));
     }
 
+    /// Appends a line, and adds the entries that it completes to `pieces`. A line that is an entry
+    /// by itself is not copied.
+    pub fn split_line(
+        &mut self,
+        config: &SplitConfig,
+        line: String,
+        number: u64,
+        pieces: &mut Vec<Piece>,
+    ) {
+        let is_entry = matches!(config.boundary, EntryBoundary::Line)
+            && self.ends.is_empty()
+            && (1..=config.bytes_max).contains(&line.len())
+            && config.trimmed(&line).len() == line.len()
+            && memchr::memchr2(b'\n', b'\r', line.as_bytes()).is_none();
+        if is_entry {
+            return pieces.push((line, (number, number)));
+        }
+
+        self.push(&line, number);
+        pieces.extend(std::iter::from_fn(|| self.next(config, false)));
+    }
+
     /// The number of the first line that is still buffered.
     #[must_use]
     pub fn first_line(&self) -> Option<u64> {
@@ -248,6 +270,31 @@ mod tests {
             keeps_trailing: false,
             bytes_max: 20,
             truncates: false,
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn unbuffered_lines_equal_buffered_ones(
+            lines in proptest::collection::vec("[a-fé \r\n]{0,8}", 0..12),
+            keeps_leading: bool,
+            keeps_trailing: bool,
+            truncates: bool,
+        ) {
+            let defaults = SplitConfig { bytes_max: 6, ..split(EntryBoundary::Line) };
+            let config = SplitConfig { keeps_leading, keeps_trailing, truncates, ..defaults };
+            let mut fast = EntrySplitter::default();
+            let mut general = EntrySplitter::default();
+
+            for (number, line) in (1..).zip(lines) {
+                general.push(&line, number);
+                let expected: Vec<_> = std::iter::from_fn(|| general.next(&config, false)).collect();
+
+                let mut pieces = Vec::new();
+                fast.split_line(&config, line, number, &mut pieces);
+                proptest::prop_assert_eq!(pieces, expected);
+                proptest::prop_assert_eq!(fast.first_line(), general.first_line());
+            }
         }
     }
 

@@ -87,6 +87,12 @@ impl AttributeTemplates {
         labels.collect::<Result<_, LabelError>>().map(Self)
     }
 
+    /// Whether all entries get the same values.
+    #[must_use]
+    pub fn is_constant(&self) -> bool {
+        self.0.iter().all(|(_, template)| template.parts.is_empty())
+    }
+
     /// Adds the attributes to an entry.
     ///
     /// # Errors
@@ -126,8 +132,8 @@ mod tests {
             "plain": "a) EXPR b", "one": "HELLO", "two": "<hello|five>", "open": "EXPR(body"
         });
         assert_eq!(
-            (entry.attributes.clone(), entry.resource.clone()),
-            (expected, json!({"host": "h1"}))
+            (&*entry.attributes, &*entry.resource),
+            (&expected, &json!({"host": "h1"}))
         );
         let number = AttributeTemplates::new([("n", "EXPR(1)")], [], compile).unwrap();
         assert!(number.apply(&mut entry).is_err());

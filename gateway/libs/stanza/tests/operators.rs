@@ -25,7 +25,7 @@ fn run(operator: Value, entry: LogEntry) -> (Option<LogEntry>, bool) {
 
 fn entry(body: Value, attributes: Value) -> LogEntry {
     let mut entry = LogEntry::new(body, OBSERVED, (1, 1));
-    entry.attributes = attributes;
+    *entry.attributes = attributes;
     entry
 }
 
@@ -39,7 +39,7 @@ fn check(cases: impl IntoIterator<Item = Case>) {
         let made = made.unwrap_or_else(|| panic!("{shown} drops the entry"));
         assert!(!failed, "{shown}");
         assert_eq!(
-            (made.body, made.attributes),
+            (made.body, Value::clone(&made.attributes)),
             (new_body, new_attributes),
             "{shown}"
         );
@@ -417,11 +417,11 @@ fn partial_container_lines_are_joined() {
         "k8s.pod.name": "kube-scheduler-kind",
         "k8s.pod.uid": "49cc7c1fd3702c40b2686ea7486091d3",
     });
-    assert_eq!(found[0].resource, resource);
+    assert_eq!(*found[0].resource, resource);
     let attributes = json!({
         "log.file.path": POD, "log.iostream": "stdout", "logtag": "F"
     });
-    assert_eq!(found[1].attributes, attributes);
+    assert_eq!(*found[1].attributes, attributes);
 }
 
 #[test]
@@ -584,7 +584,10 @@ fn router_selects_outputs() {
         pipeline.process(entry, &mut state);
     }
     let (entries, bound) = state.ready(4);
-    let attributes: Vec<Value> = entries.into_iter().map(|entry| entry.attributes).collect();
+    let attributes: Vec<Value> = entries
+        .into_iter()
+        .map(|entry| Value::clone(&entry.attributes))
+        .collect();
     let expected = [
         json!({"kind": "json", "a": 1.0, "last": true}),
         json!({"kind": "plain", "last": true}),
@@ -608,7 +611,7 @@ fn syslog_messages_are_parsed() {
         "message": "Found the user", "msg_id": "ID52020", "priority": 86, "proc_id": "23108", "version": 1,
         "structured_data": {"SecureAuth@27389": {"Realm": "SecureAuth0", "UserHostAddress": "192.168.2.132"}},
     });
-    assert_eq!((found.attributes, failed), (expected, false));
+    assert_eq!((Value::clone(&found.attributes), failed), (expected, false));
     assert_eq!(
         (found.severity, found.severity_text.as_str()),
         (Severity(9), "info")
@@ -734,7 +737,7 @@ fn invalid_operators_report_the_cause() {
 fn entries_become_records() {
     use protos::otlp::{ExportLogsServiceRequest, Message};
     let mut one = entry(json!("a"), json!({"k": {"l": [1, 2.5, null]}}));
-    one.resource = json!({"r": "s"});
+    *one.resource = json!({"r": "s"});
     one.severity = Severity(17);
     one.trace_id = vec![1; 16];
     let mut raw = entry(json!("\u{f7ff}A"), json!({}));
@@ -789,4 +792,44 @@ fn json_operators_accept_lone_surrogates() {
     let container = json!({"type": "container", "add_metadata_from_filepath": false});
     let (parsed, _) = run(container, entry(line, json!({})));
     assert_eq!(parsed.unwrap().body, "cut \u{fffd}");
+}
+
+proptest::proptest! {
+    #[test]
+    fn container_lines_are_independent_of_earlier_lines(
+        lines in proptest::collection::vec(
+            (0..2usize, "2026-01-01T00:00:00Z std(out|err) F(:[a-c])? [ab]{0,2}|invalid"),
+            1..20,
+        ),
+    ) {
+        let pipeline = pipeline(json!([
+            {"type": "container"},
+            {"type": "copy", "if": "body == 'a'", "from": "body", "to": "attributes.copy"},
+            {"type": "copy", "if": "body == 'b'", "from": "body", "to": "resource.copy"},
+        ])).unwrap();
+        let create_entry = |file: usize| {
+            let path = format!("/pods/a_b_{file}/c/0.log");
+            entry(Value::Null, json!({"log.file.path": path}))
+        };
+        let prototypes = [create_entry(0), create_entry(1)];
+
+        let mut shared_state = PipelineState::default();
+        let mut expected = Vec::new();
+        for (file, line) in lines {
+            let body = Value::from(line);
+            let shared = LogEntry { body: body.clone(), ..prototypes[file].clone() };
+            pipeline.process(shared, &mut shared_state);
+
+            // A pending line of another file makes `recombine` take its general path.
+            let mut state = PipelineState::default();
+            let partial = LogEntry::new("2026-01-01T00:00:00Z stdout P x", OBSERVED, (2, 2));
+            pipeline.process(partial, &mut state);
+            pipeline.process(LogEntry { body, ..create_entry(file) }, &mut state);
+            expected.extend(state.ready(3).0);
+        }
+
+        let scope = Default::default();
+        let actual = stanza::encode(shared_state.ready(3).0, &scope);
+        proptest::prop_assert_eq!(actual, stanza::encode(expected, &scope));
+    }
 }

@@ -68,7 +68,7 @@ pub(crate) fn build(
         let mut event = source_fields(entry);
         if is_network {
             super::network::add_fields(&entry.attributes, &mut line, &mut event);
-            entry.attributes = json!({});
+            *entry.attributes = json!({});
         }
         if line.is_empty() && !is_network && !event.contains_key("stream") {
             return false;

@@ -1,7 +1,9 @@
 //! The `container` operator, which parses Docker's JSON logs and the Container Runtime Interface
 //! (CRI) format.
 
-use crate::{EntryError, EntryField, FILE_PATH, LogEntry, Value};
+use std::borrow::Cow;
+
+use crate::{EntryError, EntryField, FILE_PATH, LogEntry, SharedMap, Value};
 
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
@@ -14,15 +16,38 @@ pub(crate) enum ContainerFormat {
 }
 
 /// A parsed container log line.
-struct ContainerLine {
-    time: String,
-    stream: String,
-    tag: Option<String>,
+#[derive(Debug, PartialEq)]
+struct ContainerLine<'t> {
+    time: Cow<'t, str>,
+    stream: Cow<'static, str>,
+    tag: Option<Cow<'static, str>>,
     text: String,
     /// Whether the runtime split the line after this part. Docker does not mark partial lines.
     goes_on: Option<bool>,
     /// Any other fields in Docker's JSON.
     others: Vec<(String, Value)>,
+}
+
+/// The maps that were derived for earlier lines of a file, so that later lines can share them.
+#[derive(Debug, Default)]
+pub(crate) struct ContainerCache {
+    attributes: Vec<CachedAttributes>,
+    resource: Option<CachedResource>,
+}
+
+#[derive(Debug)]
+struct CachedAttributes {
+    input: SharedMap,
+    stream: String,
+    tag: Option<String>,
+    output: SharedMap,
+}
+
+#[derive(Debug)]
+struct CachedResource {
+    input: SharedMap,
+    path: String,
+    output: SharedMap,
 }
 
 pub(crate) struct ContainerParser {
@@ -33,7 +58,11 @@ pub(crate) struct ContainerParser {
 }
 
 impl ContainerParser {
-    pub(crate) fn parse(&self, entry: &mut LogEntry) -> Result<(), EntryError> {
+    pub(crate) fn parse(
+        &self,
+        entry: &mut LogEntry,
+        cache: &mut ContainerCache,
+    ) -> Result<(), EntryError> {
         let value = self.from.get(entry);
         let value = value.ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let text = value.as_str().ok_or_else(|| {
@@ -43,31 +72,109 @@ impl ContainerParser {
             Some(format) => format == ContainerFormat::Docker,
             None => text.starts_with('{'),
         };
-        let line = if is_docker {
+        let ContainerLine {
+            time: time_text,
+            stream,
+            tag,
+            text,
+            goes_on,
+            others,
+        } = if is_docker {
             docker(text)?
         } else {
             cri(text).ok_or_else(|| {
                 EntryError::invalid("regex pattern does not match: not a container log line")
             })?
         };
-        entry.timestamp = Some(time(&line.time)?);
-        entry.goes_on = line.goes_on;
-        let attributes = [(STREAM, Some(line.stream)), ("logtag", line.tag)];
-        for (name, value) in attributes {
-            if let Some(value) = value {
-                entry.set_attribute(name, value);
-            }
-        }
-        for (name, value) in line.others {
+
+        let timestamp = time(&time_text)?;
+        drop(time_text);
+
+        entry.timestamp = Some(timestamp);
+        entry.goes_on = goes_on;
+        cache.add_stream_and_tag(&mut entry.attributes, &stream, tag.as_deref());
+        for (name, value) in others {
             entry.set_attribute(&name, value);
         }
-        entry.body = line.text.into();
+        entry.body = text.into();
+
         if self.adds_metadata {
-            add_metadata(entry)
+            cache.add_metadata(entry)
         } else {
             Ok(())
         }
     }
+}
+
+impl ContainerCache {
+    /// Full and partial lines on two streams.
+    const ATTRIBUTE_SETS_MAX: usize = 4;
+
+    fn add_stream_and_tag(&mut self, attributes: &mut SharedMap, stream: &str, tag: Option<&str>) {
+        let cached = self.attributes.iter().find(|cached| {
+            cached.input.is_clone_of(attributes)
+                && cached.stream == stream
+                && cached.tag.as_deref() == tag
+        });
+        if let Some(cached) = cached {
+            attributes.clone_from(&cached.output);
+            return;
+        }
+
+        // No later line can have a map that only this entry owns.
+        let input = attributes.is_shared().then(|| attributes.clone());
+        attributes[STREAM] = stream.into();
+        if let Some(tag) = tag {
+            attributes["logtag"] = tag.into();
+        }
+
+        if let Some(input) = input {
+            let cached = CachedAttributes {
+                input,
+                stream: stream.to_owned(),
+                tag: tag.map(str::to_owned),
+                output: attributes.clone(),
+            };
+            self.attributes.truncate(Self::ATTRIBUTE_SETS_MAX - 1);
+            self.attributes.insert(0, cached);
+        }
+    }
+
+    /// Adds the metadata in the kubelet's log path,
+    /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
+    fn add_metadata(&mut self, entry: &mut LogEntry) -> Result<(), EntryError> {
+        let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
+        let path = path.or(entry.path.as_deref()).unwrap_or_default();
+        if let Some(cached) = &self.resource
+            && cached.input.is_clone_of(&entry.resource)
+            && cached.path == path
+        {
+            entry.resource.clone_from(&cached.output);
+            return Ok(());
+        }
+
+        let fields = metadata(path).ok_or_else(|| {
+            EntryError::invalid(format!("failed to detect a valid log path: {path:?}"))
+        })?;
+        let fields = fields.map(|(name, value)| (name.to_owned(), Value::from(value)));
+        let input = entry.resource.is_shared().then(|| entry.resource.clone());
+        entry.resource.insert_all(fields.into_iter());
+
+        self.resource = input.map(|input| CachedResource {
+            input,
+            path: path.to_owned(),
+            output: entry.resource.clone(),
+        });
+        Ok(())
+    }
+}
+
+/// Avoids an allocation for the usual streams and tags.
+fn intern(text: &str) -> Cow<'static, str> {
+    let known = ["stdout", "stderr", "F", "P"]
+        .into_iter()
+        .find(|known| *known == text);
+    known.map_or_else(|| text.to_owned().into(), Cow::Borrowed)
 }
 
 /// Parses an RFC 3339 time into Unix nanoseconds.
@@ -79,23 +186,46 @@ fn time(text: &str) -> Result<i64, EntryError> {
 }
 
 /// `2024-04-13T07:59:37.5Z stdout F text`
-fn cri(text: &str) -> Option<ContainerLine> {
+fn cri(text: &str) -> Option<ContainerLine<'_>> {
     let (time, rest) = text.split_once(' ')?;
     let (stream, rest) = rest.split_once(' ')?;
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
-        goes_on: Some(tag.split(':').next() == Some("P")),
-        time: time.to_owned(),
-        stream: stream.to_owned(),
-        tag: Some(tag.to_owned()),
+        goes_on: Some(tag == "P" || tag.starts_with("P:")),
+        time: time.into(),
+        stream: intern(stream),
+        tag: Some(intern(tag)),
         text: text.to_owned(),
         others: Vec::new(),
     })
 }
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
-fn docker(text: &str) -> Result<ContainerLine, EntryError> {
+fn docker(text: &str) -> Result<ContainerLine<'_>, EntryError> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct DefaultFields<'t> {
+        log: String,
+        stream: &'t str,
+        time: &'t str,
+    }
+
+    match serde_json::from_str::<DefaultFields<'_>>(text) {
+        // Serde also reads a struct from an array.
+        Ok(fields) if text.starts_with('{') => Ok(ContainerLine {
+            time: fields.time.into(),
+            stream: intern(fields.stream),
+            tag: None,
+            text: fields.log,
+            goes_on: None,
+            others: Vec::new(),
+        }),
+        _ => docker_with_any_fields(text),
+    }
+}
+
+fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
     let fields: Value = crate::parse_json(text).map_err(EntryError::DockerLine)?;
     let Value::Object(mut fields) = fields else {
         return Err(EntryError::invalid(
@@ -112,29 +242,12 @@ fn docker(text: &str) -> Result<ContainerLine, EntryError> {
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(ContainerLine {
         goes_on: None,
-        time,
-        stream,
+        time: time.into(),
+        stream: stream.into(),
         tag: None,
         text,
         others: fields.into_iter().collect(),
     })
-}
-
-/// Adds the metadata in the kubelet's log path,
-/// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
-fn add_metadata(entry: &mut LogEntry) -> Result<(), EntryError> {
-    let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
-    let path = path.or(entry.path.as_deref()).unwrap_or_default();
-    let found = metadata(path).ok_or_else(|| {
-        EntryError::invalid(format!("failed to detect a valid log path: {path:?}"))
-    })?;
-    let found = found.map(|(name, value)| (name, value.to_owned()));
-    if let Value::Object(resource) = &mut entry.resource {
-        for (name, value) in found {
-            resource.insert(name.to_owned(), value.into());
-        }
-    }
-    Ok(())
 }
 
 fn metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
@@ -165,4 +278,23 @@ fn metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
         ("k8s.container.restart_count", restarts),
         ("k8s.pod.uid", uid),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn default_docker_fields_equal_the_general_path(
+            log in r#""(a|é|\\n|\\ud83d){0,3}"|null"#,
+            stream in r"stdout|stderr|other|\\t",
+            extra in r#"||,"(log|attrs)":"x""#,
+        ) {
+            let line = format!(r#"{{"log":{log},"stream":"{stream}","time":"t"{extra}}}"#);
+            prop_assert_eq!(docker(&line).ok(), docker_with_any_fields(&line).ok());
+        }
+    }
 }

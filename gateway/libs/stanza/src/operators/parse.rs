@@ -11,13 +11,20 @@ use super::{
 };
 use crate::{
     EntryError, EntryField, LogEntry, Map, SettingError, Severity, Value,
-    pipeline::Change,
+    json::parse_object_fields,
+    pipeline::{Change, OperatorKind},
     settings::OperatorSettings,
     syslog::{SyslogFormat, SyslogMessage, SyslogPriority},
 };
 
 /// Parses a string into fields.
-type Parse = Box<dyn Fn(&str, &LogEntry) -> Result<Value, EntryError> + Send + Sync>;
+type Parse = Box<dyn Fn(&str, &LogEntry) -> Result<ParserOutput, EntryError> + Send + Sync>;
+
+enum ParserOutput {
+    /// The fields of an object. They are merged into the target without an intermediate map.
+    Fields(Vec<(String, Value)>),
+    Value(Value),
+}
 
 /// Settings common to all parsers.
 struct ParserOperator {
@@ -99,8 +106,10 @@ fn parser(settings: &OperatorSettings<'_>, parse: Parse) -> Result<Change, Setti
         let text = value.as_str().ok_or_else(|| {
             EntryError::invalid(format!("cannot parse {value}: expected a string"))
         })?;
-        let parsed = parse(text, entry)?;
-        parser.to.set(entry, parsed);
+        match parse(text, entry)? {
+            ParserOutput::Fields(fields) => parser.to.merge(entry, fields),
+            ParserOutput::Value(value) => parser.to.set(entry, value),
+        }
         if let Some(body) = parser.body.as_ref().and_then(|body| body.get(entry)) {
             entry.body = body.clone();
         }
@@ -113,14 +122,13 @@ pub(crate) fn json(settings: &OperatorSettings<'_>) -> Result<Change, SettingErr
     parser(
         settings,
         Box::new(move |text, _| {
-            let mut value: Value = crate::parse_json(text).map_err(EntryError::Json)?;
-            if !value.is_object() {
-                return Err(EntryError::invalid("invalid JSON: expected an object"));
-            }
+            let mut fields = parse_object_fields(text)
+                .map_err(EntryError::Json)?
+                .ok_or_else(|| EntryError::invalid("invalid JSON: expected an object"))?;
             if !keeps_ints {
-                make_doubles(&mut value);
+                fields.iter_mut().for_each(|(_, value)| make_doubles(value));
             }
-            Ok(value)
+            Ok(ParserOutput::Fields(fields))
         }),
     )
 }
@@ -155,7 +163,7 @@ pub(crate) fn json_array(settings: &OperatorSettings<'_>) -> Result<Change, Sett
                 value => value,
             });
             match &header {
-                None => Ok(values.collect::<Vec<_>>().into()),
+                None => Ok(ParserOutput::Value(Value::Array(values.collect()))),
                 Some(header) => named(header, values.collect()),
             }
         }),
@@ -163,9 +171,11 @@ pub(crate) fn json_array(settings: &OperatorSettings<'_>) -> Result<Change, Sett
 }
 
 /// Pairs values with names. The counts must match.
-fn named(names: &[String], values: Vec<Value>) -> Result<Value, EntryError> {
+fn named(names: &[String], values: Vec<Value>) -> Result<ParserOutput, EntryError> {
     if names.len() == values.len() {
-        Ok(Value::Object(names.iter().cloned().zip(values).collect()))
+        Ok(ParserOutput::Fields(
+            names.iter().cloned().zip(values).collect(),
+        ))
     } else {
         Err(EntryError::invalid(format!(
             "wrong number of fields: expected {}, found {}",
@@ -202,7 +212,7 @@ pub(crate) fn regex(
                 let value = found.get(*at).map_or("", |group| group.as_str());
                 (name.clone(), Value::from(value))
             });
-            Ok(Value::Object(fields.collect()))
+            Ok(ParserOutput::Fields(fields.collect()))
         }),
     )
 }
@@ -303,18 +313,21 @@ pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, Setti
                 })?;
                 Ok((name.trim().to_owned(), Value::from(value.trim())))
             });
-            Ok(Value::Object(
-                pairs.collect::<Result<Map<_, _>, EntryError>>()?,
+            Ok(ParserOutput::Fields(
+                pairs.collect::<Result<Vec<_>, EntryError>>()?,
             ))
         }),
     )
 }
 
 pub(crate) fn uri(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
-    parser(settings, Box::new(|text, _| uri::parse(text)))
+    parser(
+        settings,
+        Box::new(|text, _| uri::parse(text).map(ParserOutput::Value)),
+    )
 }
 
-pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
+pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<OperatorKind, SettingError> {
     let format = match settings.text("format")?.unwrap_or_default() {
         "" => None,
         "docker" => Some(ContainerFormat::Docker),
@@ -340,10 +353,10 @@ pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<Change, Setti
         adds_metadata: settings.flag("add_metadata_from_filepath", true)?,
     };
     let found = EmbeddedParsers::new(settings)?;
-    Ok(Box::new(move |entry| {
-        let parsed = container.parse(entry);
+    Ok(OperatorKind::Container(Box::new(move |entry, cache| {
+        let parsed = container.parse(entry, cache);
         found.find(entry).and(parsed)
-    }))
+    })))
 }
 
 pub(crate) fn time(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {

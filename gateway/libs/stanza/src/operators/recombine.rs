@@ -120,7 +120,12 @@ impl RecombineOperator {
             let why = format!("the entry has no string at {}", self.field);
             return Err(RecombineError::new(entry, EntryError::invalid(why)));
         };
-        let text = text.to_owned();
+        if is_last && state.held.is_empty() {
+            // The entry is complete, like almost every container log line.
+            pipeline.forward(place, entry, state);
+            return Ok(());
+        }
+
         let source = self.source.get(&entry).and_then(Value::as_str);
         let mut key = (place, source.unwrap_or(DEFAULT_SOURCE).to_owned());
         if let (BoundaryRule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
@@ -130,13 +135,13 @@ impl RecombineOperator {
         if is_first && let Some(batch) = state.held.remove(&key) {
             pipeline.forward(place, batch.entry(), state);
         }
-        let mut batch = match state.held.remove(&key) {
-            Some(mut batch) => {
+        let batch = match state.held.get_mut(&key) {
+            Some(batch) => {
                 // The Collector adds no separator after empty leading parts.
                 if !batch.text.is_empty() {
                     batch.text.push_str(&self.between);
                 }
-                batch.text.push_str(&text);
+                batch.text.push_str(text);
                 batch.parts += 1;
                 let lines = (batch.entry.lines.0, entry.lines.1);
                 if self.keeps_newest {
@@ -147,15 +152,15 @@ impl RecombineOperator {
             }
             None => {
                 self.flush_if_full(pipeline, place, state);
-                PendingBatch {
+                state.held.entry(key.clone()).or_insert(PendingBatch {
                     field: self.field.clone(),
-                    text,
+                    text: text.to_owned(),
                     parts: 1,
                     since: entry.observed,
                     is_recognised: false,
                     first_line: entry.lines.0,
                     entry,
-                }
+                })
             }
         };
         batch.is_recognised |= is_first || is_last;
@@ -164,10 +169,8 @@ impl RecombineOperator {
             || self.bytes_max > 0 && batch.text.len() > self.bytes_max
             || reaches(batch.parts, self.parts_max)
             || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
-        if is_whole {
-            pipeline.forward(place, batch.entry(), state)
-        } else {
-            state.held.insert(key, batch);
+        if is_whole && let Some(batch) = state.held.remove(&key) {
+            pipeline.forward(place, batch.entry(), state);
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use otelcol_shared::OutputBlock;
 use protos::Signal;
 use stanza::{
     AttributeTemplates, EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState,
-    SplitConfig, Value,
+    SharedMap, SplitConfig,
     syslog::{FrameDecoder, FramingConfig},
 };
 use support::{
@@ -96,17 +96,17 @@ impl LineListener {
         stop: &tokio_util::sync::CancellationToken,
     ) {
         let datagrams = DatagramLineReader {
-            records: PendingRecords::new(self.clone(), Map::new()),
+            records: PendingRecords::new(self.clone(), SharedMap::default()),
             here: socket.local_address(),
             known: None,
         };
         socket_listener::receive(&**self, datagrams, socket, stop).await;
     }
 
-    async fn attributes(&self, ends: [Option<SocketAddr>; 2]) -> Map<String, Value> {
+    async fn attributes(&self, ends: [Option<SocketAddr>; 2]) -> SharedMap {
         let mut attributes = Map::new();
         if !self.settings.adds_attributes {
-            return attributes;
+            return SharedMap::default();
         }
         attributes.insert("net.transport".to_owned(), self.transport.into());
         for (side, address) in ["peer", "host"].into_iter().zip(ends) {
@@ -120,7 +120,7 @@ impl LineListener {
             set("port", address.port().to_string());
             set("name", host_name(address.ip()).await);
         }
-        attributes
+        attributes.into()
     }
 }
 
@@ -251,12 +251,12 @@ impl ReceiveBuffer {
 struct PendingRecords {
     listener: Arc<LineListener>,
     /// The attributes that all entries get.
-    attributes: Map<String, Value>,
+    attributes: SharedMap,
     state: PipelineState,
 }
 
 impl PendingRecords {
-    fn new(listener: Arc<LineListener>, attributes: Map<String, Value>) -> Self {
+    fn new(listener: Arc<LineListener>, attributes: SharedMap) -> Self {
         Self {
             listener,
             attributes,
@@ -269,7 +269,7 @@ impl PendingRecords {
         for text in pieces {
             let mut entry = LogEntry::new(text, observed, (0, 0));
             entry.is_raw = self.listener.settings.text.is_bytes;
-            entry.attributes = Value::Object(self.attributes.clone());
+            entry.attributes.clone_from(&self.attributes);
             if let Err(error) = self.listener.settings.attributes.apply(&mut entry)
                 && let Some(times) = self.listener.failures.count("attributes", Instant::now())
             {

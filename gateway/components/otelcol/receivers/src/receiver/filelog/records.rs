@@ -3,7 +3,9 @@
 use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
 use protos::StateCharge;
-use stanza::{EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, Value};
+use stanza::{
+    EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, SharedMap, Value,
+};
 use support::{
     clock,
     files::{FilePositions, LineForwarder, numbers},
@@ -48,6 +50,8 @@ pub(super) struct PendingRecords {
     attributes: Map<String, Value>,
     /// The attributes from the file's header lines.
     header: Map<String, Value>,
+    /// The attributes and the resource that every entry starts with, unless they contain expressions.
+    initial_maps: Option<(SharedMap, SharedMap)>,
     /// Whether the next line may be a header line.
     is_header: bool,
     /// Whether the next line is the rest of a truncated one.
@@ -87,6 +91,7 @@ impl PendingRecords {
             options: support::files::TailSource::options(files, path),
             attributes: Map::new(),
             header: Map::new(),
+            initial_maps: None,
             splitter: EntrySplitter::default(),
             state: PipelineState::default(),
             line: 0,
@@ -127,25 +132,26 @@ impl PendingRecords {
                 break;
             }
             for line in lines.into_iter().take_while(|line| !is_done(line)) {
-                self.split(line);
+                self.split(line, &mut Vec::new());
             }
             if !counts && !self.is_header {
                 break;
             }
         }
         // The offset is at an entry boundary, so the remainder is a complete entry.
-        self.pieces(true);
+        self.flush_splitter();
         self.splitter = EntrySplitter::default();
         self.ends.clear();
         self.starts.clear();
         self.bytes = 0;
     }
 
-    /// Returns the entries that a line completes.
-    fn split(&mut self, mut line: TailedLine) -> Vec<Piece> {
+    /// Puts the entries that a line completes into the empty `pieces`.
+    fn split(&mut self, mut line: TailedLine, pieces: &mut Vec<Piece>) {
         if line.is_first {
             self.record = 0;
             self.header.clear();
+            self.initial_maps = None;
             self.is_header = self.settings.header.is_some();
         }
         self.line += 1;
@@ -162,29 +168,30 @@ impl PendingRecords {
         let is_remainder = self.is_truncating && !line.is_first;
         self.is_truncating = self.settings.split.truncates && line.is_partial;
         if is_remainder {
-            return Vec::new();
+            return;
         }
 
         if self.is_header && self.take_header(&line.text) {
-            return Vec::new();
+            return;
         }
         if self.settings.keeps_empty_lines && line.text.is_empty() {
             self.record += 1;
             self.bytes += 1;
-            return vec![(String::new(), (self.line, self.line))];
+            return pieces.push((String::new(), (self.line, self.line)));
         }
         if line.has_carriage_return {
             // Multiline patterns match the text as it is in the file.
             line.text.push('\r');
         }
         self.bytes += line.text.len();
-        self.splitter.push(&line.text, self.line);
-        self.pieces(false)
+        self.splitter
+            .split_line(&self.settings.split, line.text, self.line, pieces);
+        self.record += pieces.len() as u64;
     }
 
-    fn pieces(&mut self, is_all: bool) -> Vec<Piece> {
+    fn flush_splitter(&mut self) -> Vec<Piece> {
         let settings = &self.settings;
-        let pieces = std::iter::from_fn(|| self.splitter.next(&settings.split, is_all));
+        let pieces = std::iter::from_fn(|| self.splitter.next(&settings.split, true));
         let pieces: Vec<Piece> = pieces.collect();
         self.record += pieces.len() as u64;
         pieces
@@ -204,14 +211,42 @@ impl PendingRecords {
         operators.finish(&mut state);
         log_failures(&self.failures, &self.component, &mut state);
         for entry in state.ready(1).0 {
-            if let Value::Object(attributes) = entry.attributes {
-                self.header.extend(attributes);
+            if let Value::Object(attributes) = &*entry.attributes {
+                self.header.extend(attributes.clone());
+                self.initial_maps = None;
             }
         }
         true
     }
 
-    fn add_pieces(&mut self, pieces: Vec<Piece>) {
+    /// Adds the configured attributes, and those of the file and its header.
+    fn add_file_attributes(&mut self, entry: &mut LogEntry) {
+        if let Some((attributes, resource)) = &self.initial_maps {
+            entry.attributes.clone_from(attributes);
+            entry.resource.clone_from(resource);
+            return;
+        }
+
+        if let Err(error) = self.settings.attributes.apply(entry)
+            && let Some(times) = self.failures.count("attributes", Instant::now())
+        {
+            tracing::warn!(
+                component = &*self.component,
+                times,
+                "failed to evaluate an attribute: {error}"
+            );
+        }
+        if let Value::Object(attributes) = &mut *entry.attributes {
+            let all = self.attributes.iter().chain(&self.header);
+            attributes.extend(all.map(|(name, value)| (name.clone(), value.clone())));
+        }
+
+        if self.settings.attributes.is_constant() {
+            self.initial_maps = Some((entry.attributes.clone(), entry.resource.clone()));
+        }
+    }
+
+    fn add_pieces(&mut self, pieces: impl ExactSizeIterator<Item = Piece>) {
         let observed = clock::nanoseconds().cast_signed();
         let last = self.record;
         let first = last - pieces.len() as u64 + 1;
@@ -220,19 +255,7 @@ impl PendingRecords {
             entry.is_raw = self.settings.text.is_bytes;
             entry.path = Some(self.path.clone());
             entry.metadata = self.metadata.as_ref().map(|it| it.current.clone());
-            if let Err(why) = self.settings.attributes.apply(&mut entry)
-                && let Some(times) = self.failures.count("attributes", Instant::now())
-            {
-                tracing::warn!(
-                    component = &*self.component,
-                    times,
-                    "failed to evaluate an attribute: {why}"
-                );
-            }
-            if let Value::Object(attributes) = &mut entry.attributes {
-                let all = self.attributes.iter().chain(&self.header);
-                attributes.extend(all.map(|(name, value)| (name.clone(), value.clone())));
-            }
+            self.add_file_attributes(&mut entry);
             if self.settings.about.include_file_record_number {
                 entry.set_attribute("log.file.record_number", record);
             }
@@ -268,7 +291,10 @@ impl PendingRecords {
         };
         for (name, value) in &self.settings.pinned_resource {
             for entry in &mut entries {
-                entry.resource[name] = value.as_str().into();
+                // An assignment would copy a shared resource.
+                if entry.resource[name] != *value {
+                    entry.resource[name] = value.as_str().into();
+                }
             }
         }
 
@@ -293,6 +319,7 @@ impl LineForwarder for PendingRecords {
 
     fn prepare(&mut self) {
         self.attributes = self.settings.about.of(&self.path);
+        self.initial_maps = None;
         if let Some(place) = FilePositions::at(&self.position) {
             self.catch_up(place);
         }
@@ -310,13 +337,15 @@ impl LineForwarder for PendingRecords {
         if !lines.is_empty() {
             self.news = Instant::now();
         }
+
+        let mut pieces = Vec::new();
         for mut line in lines {
             if let Some(metadata) = &mut self.metadata {
                 metadata.update(&line);
             }
             line.text = self.settings.text.charset.text(line.text);
-            let pieces = self.split(line);
-            self.add_pieces(pieces);
+            self.split(line, &mut pieces);
+            self.add_pieces(pieces.drain(..));
         }
     }
 
@@ -344,8 +373,8 @@ impl LineForwarder for PendingRecords {
 
     async fn forward(&mut self, is_over: bool) {
         if is_over || self.is_quiet() {
-            let pieces = self.pieces(true);
-            self.add_pieces(pieces);
+            let pieces = self.flush_splitter();
+            self.add_pieces(pieces.into_iter());
         }
         if is_over {
             self.pipeline.finish(&mut self.state)
