@@ -147,8 +147,11 @@ pub fn derive(
     report: Report<'_>,
     meter: &mut dyn MemoryMeter,
 ) -> Result<(Vec<u8>, u64), EvalError> {
-    let measures = settings.definitions.iter().map(|one| one.measure.clone());
-    let measures: Vec<NumericExpressions> = measures.collect();
+    let measures: Vec<&NumericExpressions> = settings
+        .definitions
+        .iter()
+        .map(|definition| &definition.measure)
+        .collect();
     // Definitions of the same metric share their data points.
     let places = settings.definitions.iter().map(|one| {
         let mut all = settings.definitions.iter();
@@ -159,6 +162,8 @@ pub fn derive(
     let mut groups: HashMap<Vec<u8>, usize> = HashMap::new();
     let mut made: Vec<ResourceGroup> = Vec::new();
     let mut key = Vec::new();
+    // The resource number and the group of the latest item of each definition.
+    let mut latest_groups: Vec<Option<(usize, usize)>> = vec![None; measures.len()];
     let mut take = |place: usize, item: MeasuredItem<'_>, numbers: &[MeasuredNumber]| {
         if !meter.charge(0) {
             return;
@@ -170,20 +175,28 @@ pub fn derive(
         if let Some(instance) = &settings.instance {
             labels.add_text(INSTANCE, instance);
         }
-        let resource = resource(settings, definition, item);
-        resource.write_typed_key(&mut key);
-        let group = *groups.entry_ref(key.as_slice()).or_insert_with(|| {
-            meter.charge(entry_size(&key));
-            made.push(ResourceGroup {
-                attributes: resource.to_attributes(),
-                metrics: settings
-                    .definitions
-                    .iter()
-                    .map(|_| PointTable::default())
-                    .collect(),
-            });
-            made.len() - 1
-        });
+
+        let group = match latest_groups[place] {
+            Some((number, group)) if number == item.resource_number() => group,
+            _ => {
+                let resource = resource(settings, definition, item);
+                resource.write_typed_key(&mut key);
+                *groups.entry_ref(key.as_slice()).or_insert_with(|| {
+                    meter.charge(entry_size(&key));
+                    made.push(ResourceGroup {
+                        attributes: resource.to_attributes(),
+                        metrics: settings
+                            .definitions
+                            .iter()
+                            .map(|_| PointTable::default())
+                            .collect(),
+                    });
+                    made.len() - 1
+                })
+            }
+        };
+        latest_groups[place] = Some((item.resource_number(), group));
+
         labels.write_typed_key(&mut key);
         let points = &mut made[group].metrics[places[place]];
         let at = *points.places.entry_ref(key.as_slice()).or_insert_with(|| {
@@ -343,8 +356,10 @@ impl PointState {
 
 impl MetricDefinition {
     fn is_metric_of(&self, other: &Self) -> bool {
-        let names = |one: &Self| [&one.name, &one.unit, &one.description].map(String::clone);
-        names(self) == names(other) && self.kind == other.kind
+        self.name == other.name
+            && self.unit == other.unit
+            && self.description == other.description
+            && self.kind == other.kind
     }
 
     fn buckets(&self) -> &BucketLayout {

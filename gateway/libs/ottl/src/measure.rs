@@ -1,5 +1,7 @@
 //! Evaluates numeric expressions for each item of a request.
 
+use std::borrow::Borrow;
+
 use protos::{Attribute, AttributeValue, MetricKind, Signal};
 
 use crate::compile::{CompileTarget, belongs};
@@ -56,9 +58,16 @@ pub enum AttributeLevel {
 pub struct MeasuredItem<'v> {
     level: ContextLevel,
     context: &'v EvalContext<'v>,
+    resource_number: usize,
 }
 
 impl<'v> MeasuredItem<'v> {
+    /// Identifies the item's resource within the request.
+    #[must_use]
+    pub fn resource_number(self) -> usize {
+        self.resource_number
+    }
+
     fn frame(self) -> ContextFrame {
         match self.level {
             ContextLevel::SpanEvent | ContextLevel::DataPoint => ContextFrame::Part,
@@ -68,7 +77,13 @@ impl<'v> MeasuredItem<'v> {
 
     /// The attributes of the item, its scope or its resource.
     pub fn attributes(self, around: AttributeLevel) -> impl Iterator<Item = Attribute<'v>> {
-        let (frame, number) = match around {
+        let (frame, number) = self.locate_attributes(around);
+        self.context.frame(frame).all(number).map(Attribute::new)
+    }
+
+    /// The message and field number of the attributes.
+    fn locate_attributes(self, level: AttributeLevel) -> (ContextFrame, u32) {
+        match level {
             AttributeLevel::Resource => (ContextFrame::Resource, 1),
             AttributeLevel::Scope => (ContextFrame::Scope, 3),
             AttributeLevel::Item => {
@@ -84,15 +99,17 @@ impl<'v> MeasuredItem<'v> {
                 };
                 (self.frame(), number)
             }
-        };
-        self.context.frame(frame).all(number).map(Attribute::new)
+        }
     }
 
     /// Looks up an attribute of the item, its scope or its resource.
     #[must_use]
     pub fn attribute(self, around: AttributeLevel, name: &str) -> Option<AttributeValue<'v>> {
-        let found = self.attributes(around).find(|found| found.key == name);
-        found.map(|found| found.value)
+        let (frame, number) = self.locate_attributes(around);
+        self.context
+            .frame(frame)
+            .attribute(number, name)
+            .map(AttributeValue::new)
     }
 
     /// The start and end as Unix times in nanoseconds, or zeros if the item has no time.
@@ -197,13 +214,17 @@ pub fn measure(
     signal: Signal,
     body: &[u8],
     client: &ClientInfo,
-    measures: &[NumericExpressions],
+    measures: &[impl Borrow<NumericExpressions>],
     mode: ErrorMode,
     report: Report<'_>,
     take: &mut dyn FnMut(usize, MeasuredItem<'_>, &[MeasuredNumber]),
 ) -> Result<(), EvalError> {
     let mut all = MeasureVisitor {
-        measures,
+        measures: measures
+            .iter()
+            .map(Borrow::<NumericExpressions>::borrow)
+            .collect(),
+        resource_number: 0,
         mode,
         report,
         take,
@@ -212,7 +233,8 @@ pub fn measure(
 }
 
 struct MeasureVisitor<'m, 'r> {
-    measures: &'m [NumericExpressions],
+    measures: Vec<&'m NumericExpressions>,
+    resource_number: usize,
     mode: ErrorMode,
     report: Report<'r>,
     take: &'r mut dyn FnMut(usize, MeasuredItem<'_>, &[MeasuredNumber]),
@@ -220,7 +242,8 @@ struct MeasureVisitor<'m, 'r> {
 
 impl ItemVisitor for MeasureVisitor<'_, '_> {
     fn wants(&self, level: ContextLevel) -> bool {
-        self.measures.iter().any(|measure| measure.level == level)
+        level == ContextLevel::Resource
+            || self.measures.iter().any(|measure| measure.level == level)
     }
 
     fn drops(&self) -> bool {
@@ -232,6 +255,13 @@ impl ItemVisitor for MeasureVisitor<'_, '_> {
         level: ContextLevel,
         context: &mut EvalContext<'_>,
     ) -> Result<bool, EvalError> {
+        self.resource_number += usize::from(level == ContextLevel::Resource);
+        let item = MeasuredItem {
+            level,
+            context,
+            resource_number: self.resource_number,
+        };
+
         let measures = self.measures.iter().enumerate();
         for (place, measure) in measures.filter(|(_, measure)| measure.level == level) {
             let conditions = &measure.conditions;
@@ -240,7 +270,7 @@ impl ItemVisitor for MeasureVisitor<'_, '_> {
                 continue;
             }
             match measure.numbers(context) {
-                Ok(Some(numbers)) => (self.take)(place, MeasuredItem { level, context }, &numbers),
+                Ok(Some(numbers)) => (self.take)(place, item, &numbers),
                 Ok(None) => {}
                 Err(ValueError { text, source }) => match self.mode {
                     ErrorMode::Propagate => {
