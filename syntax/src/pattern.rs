@@ -90,6 +90,36 @@ pub fn expand(regex: &Regex, captures: &Captures<'_>, template: &str, out: &mut 
     interpolate::string(template, append, index_of, out);
 }
 
+/// Replaces each match with the text that `append_replacement` writes for it, or returns `None` if
+/// there is no match. It is faster than `Regex::replace_all`, because it resolves no capture groups.
+pub fn replace_matches(
+    regex: &Regex,
+    text: &str,
+    mut append_replacement: impl FnMut(&str, &mut String),
+) -> Option<String> {
+    let mut current = regex.find(text)?;
+    let mut out = String::with_capacity(text.len());
+    let mut end = 0;
+
+    loop {
+        out.push_str(&text[end..current.start()]);
+        append_replacement(current.as_str(), &mut out);
+        end = current.end();
+
+        // Unlike `find_iter`, `find_at` rejects input that is too short before it locks a cache.
+        let mut next = regex.find_at(text, end);
+        if next.is_some_and(|next| next.end() == end) {
+            // An empty match directly after another match does not count.
+            let skipped = text[end..].chars().next();
+            next = skipped.and_then(|skipped| regex.find_at(text, end + skipped.len_utf8()));
+        }
+        match next {
+            Some(next) => current = next,
+            None => return Some(out + &text[end..]),
+        }
+    }
+}
+
 /// Escapes a string so that it matches literally, like Go's `QuoteMeta`.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -578,6 +608,20 @@ mod tests {
     }
 
     /// The expected spans are the results of Go's `FindStringIndex`.
+    proptest::proptest! {
+        #[test]
+        fn replace_matches_equals_replace_all(
+            pattern in r"\^?([abé.][*+?]?\|?){0,3}\$?",
+            text in "[abé\n]{0,8}",
+        ) {
+            let regex = Regex::new(&pattern).unwrap();
+            let actual = replace_matches(&regex, &text, |part, out| out.extend(["<", part, ">"]));
+
+            let replaced = regex.replace_all(&text, "<$0>").into_owned();
+            proptest::prop_assert_eq!(actual, regex.is_match(&text).then_some(replaced));
+        }
+    }
+
     #[test]
     fn matches_like_go() {
         for (source, text, found) in [

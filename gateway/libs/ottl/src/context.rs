@@ -9,7 +9,7 @@ use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, 
 use crate::EvalError;
 use crate::item_memory::ItemMemory;
 use crate::record::EncodedRecord;
-use crate::value::OrderedMap;
+use crate::value::{EncodedEntries, OrderedMap};
 
 /// An OTTL context: the kind of item that statements run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,6 +108,8 @@ pub(crate) struct EvalContext<'a> {
     pub(crate) client: &'a ClientInfo,
     /// Scratch buffer for encoding values.
     pub(crate) memory: Vec<u8>,
+    /// A reusable buffer for attributes that are about to be merged.
+    pub(crate) merge_buffer: EncodedEntries,
     pub(crate) item_memory: ItemMemory,
 }
 
@@ -122,6 +124,7 @@ impl<'a> EvalContext<'a> {
             addable: 0,
             client,
             memory: Vec::new(),
+            merge_buffer: EncodedEntries::default(),
             item_memory: ItemMemory::default(),
         }
     }

@@ -1,13 +1,12 @@
 //! Paths: the telemetry fields that statements read and write.
 
+mod assign;
 mod keys;
 mod read;
 mod resolve;
 mod table;
 mod tracestate;
 mod write;
-
-use std::borrow::Cow;
 
 use crate::context::{ContextFrame, EvalContext};
 use crate::eval::{EvalScope, Expr};
@@ -159,6 +158,14 @@ impl ResolvedPath {
         coerce::map(self.get(EvalScope::of(context))?).map(OrderedMap::into_owned)
     }
 
+    /// The number of entries in the map at this path.
+    pub(crate) fn count_entries(&self, context: &EvalContext<'_>) -> Result<usize, EvalError> {
+        Ok(match self.attributes(context) {
+            Some((frame, number)) => context.frame(frame).all(number).count(),
+            None => coerce::map(self.get(EvalScope::of(context))?)?.0.len(),
+        })
+    }
+
     /// Removes a key from the map at this path.
     pub(crate) fn remove(&self, context: &mut EvalContext<'_>, key: &str) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
@@ -186,27 +193,6 @@ impl ResolvedPath {
         self.set(context, &Value::Map(map))
     }
 
-    /// Sets each entry for which `is_wanted`, given whether the key exists, returns true.
-    pub(crate) fn merge(
-        &self,
-        context: &mut EvalContext<'_>,
-        entries: Vec<(Cow<'static, str>, Value<'static>)>,
-        is_wanted: impl Fn(bool) -> bool,
-    ) -> Result<(), EvalError> {
-        if let Some((frame, number)) = self.attributes(context) {
-            return context
-                .frame_mut(frame)
-                .merge_attributes(number, &entries, is_wanted);
-        }
-        let mut map = crate::value::MapBuilder::from(self.map(context)?);
-        for (key, value) in entries {
-            if is_wanted(map.get(&key).is_some()) {
-                map.set(key, value);
-            }
-        }
-        self.set(context, &map.into())
-    }
-
     /// Replaces each value of the map at this path for which `change` returns one.
     pub(crate) fn update(
         &self,
@@ -214,15 +200,13 @@ impl ResolvedPath {
         mut change: impl FnMut(&str, &Value<'_>) -> Option<Value<'static>>,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
-            let attributes = context.frame(frame).attributes(number);
-            let changed = attributes.filter_map(|(key, value)| {
-                let value = change(key, &Value::decode(value))?;
-                Some((key.to_owned().into(), value))
-            });
-            let changed: Vec<_> = changed.collect();
-            return context
-                .frame_mut(frame)
-                .merge_attributes(number, &changed, |_| true);
+            let mut entries = std::mem::take(&mut context.merge_buffer);
+            for (key, value) in context.frame(frame).attributes(number) {
+                if let Some(changed) = change(key, &Value::decode(value)) {
+                    entries.push(key, &changed);
+                }
+            }
+            return assign::merge_entries(context, frame, number, entries, |_| true);
         }
         let mut map = self.map(context)?;
         for (key, value) in &mut map.0 {

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use protos::{Field, Fields, Value as Wire, write};
 
 use crate::EvalError;
-use crate::value::{KEY, LINEAR_SEARCH_MAX, VALUE, Value, write_attribute, write_key};
+use crate::value::{EncodedEntries, KEY, VALUE, write_attribute, write_key};
 
 /// An encoded message.
 #[derive(Debug, Default)]
@@ -437,10 +437,14 @@ impl<'a> EncodedRecord<'a> {
     pub(crate) fn merge_attributes(
         &mut self,
         number: u32,
-        entries: &[(Cow<'_, str>, Value<'_>)],
+        entries: &EncodedEntries,
         is_wanted: impl Fn(bool) -> bool,
     ) -> Result<(), EvalError> {
-        if entries.is_empty() {
+        /// A search mostly compares key lengths, while an index copies every key.
+        const LINEAR_SEARCH_MAX: usize = 48;
+
+        let entries = entries.iter();
+        if entries.len() == 0 {
             return Ok(());
         }
         let AttributeIndex { start, end, .. } = self.find_attributes(number);
@@ -461,7 +465,7 @@ impl<'a> EncodedRecord<'a> {
                 None => self.position(attributes, key.as_bytes()),
             };
             if is_wanted(found.is_some()) {
-                self.set_attribute_at(found, number, key, &value.encoded()?);
+                self.set_attribute_at(found, number, key, value?);
                 if let (None, Some(index)) = (found, &mut index) {
                     index.insert(key.as_bytes().to_vec(), attributes.end);
                 }
@@ -896,10 +900,12 @@ mod tests {
     fn many_attributes_are_merged_in_place() {
         let bytes = message();
         let mut record = EncodedRecord::new(Cow::Borrowed(&bytes));
-        let keys = ('a'..='z')
-            .chain(['z'])
-            .map(|key| Cow::from(key.to_string()));
-        let entries: Vec<_> = keys.zip((0..).map(Value::Int)).collect();
+        let keys = ('a'..='z').chain(['z']).chain('A'..='Z');
+        let mut entries = EncodedEntries::default();
+        for (key, value) in keys.zip(0..) {
+            entries.push(&key.to_string(), &crate::Value::Int(value));
+        }
+
         record
             .merge_attributes(3, &entries, |exists| !exists)
             .unwrap();
@@ -907,7 +913,7 @@ mod tests {
         assert_eq!(record.attribute(3, "z"), Some(&[0x18, 25][..]));
         record.merge_attributes(3, &entries, |_| true).unwrap();
         assert_eq!(record.attribute(3, "z"), Some(&[0x18, 26][..]));
-        assert_eq!((record.attributes(3).count(), record.number(9)), (26, 7));
+        assert_eq!((record.attributes(3).count(), record.number(9)), (52, 7));
     }
 
     #[test]

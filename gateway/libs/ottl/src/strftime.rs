@@ -459,8 +459,9 @@ impl TimeReader<'_> {
         };
         let length = fraction.bytes().take_while(u8::is_ascii_digit).count();
         if length > 0 {
-            let nanoseconds = format!("{:0<9}", &fraction[..length.min(9)]);
-            self.found.nanosecond = nanoseconds.parse().unwrap_or_default();
+            let significant = &fraction[..length.min(9)];
+            let scale = 10i32.pow(9 - significant.len() as u32);
+            self.found.nanosecond = significant.parse::<i32>().unwrap_or_default() * scale;
             self.rest = &fraction[length..];
         }
     }
@@ -513,7 +514,8 @@ impl ParsedFields {
             (Some(false), 12) => 0,
             (_, hour) => hour,
         };
-        let now = crate::clock::now().to_zoned(zone.clone());
+        let local_zone = zone.clone();
+        let now = std::cell::LazyCell::new(|| crate::clock::now().to_zoned(local_zone));
         let date = match (self.year, self.month, self.day) {
             // A time without a date refers to today.
             (None, None, None) => now.date(),

@@ -2,6 +2,7 @@
 
 mod builder;
 mod compare;
+mod json;
 mod wire;
 
 use std::borrow::Cow;
@@ -10,7 +11,7 @@ use jiff::{Timestamp, tz::TimeZone};
 
 pub(crate) use builder::{LINEAR_SEARCH_MAX, MapBuilder};
 pub(crate) use compare::compare;
-pub(crate) use wire::{KEY, VALUE, write_attribute, write_key};
+pub(crate) use wire::{EncodedEntries, KEY, VALUE, write_attribute, write_key};
 
 /// The value of a path or function, borrowed where possible.
 #[derive(Clone, Debug)]

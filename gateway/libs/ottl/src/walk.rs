@@ -9,7 +9,7 @@ use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext, data_o
 use crate::item_memory::ItemMemory;
 use crate::output::OutputWriter;
 use crate::record::EncodedRecord;
-use crate::value::{LINEAR_SEARCH_MAX, OrderedMap};
+use crate::value::LINEAR_SEARCH_MAX;
 
 pub(crate) trait ItemVisitor {
     /// Whether to visit items of this context.
@@ -122,7 +122,7 @@ impl<'a> RequestWalker<'a, '_> {
                 "not enough memory for the transformed request",
             ));
         }
-        self.context.cache = OrderedMap::default();
+        self.context.cache.0.clear();
         self.context.item_memory = ItemMemory::default();
         self.visitor.visit(level, &mut self.context)
     }

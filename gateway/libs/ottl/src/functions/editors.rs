@@ -184,29 +184,20 @@ fn set(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<
     {
         return Ok(());
     }
-    match written(arguments, 1) {
-        Some(Value::Nil) => return Ok(()),
-        Some(value) => return target(arguments)?.set(context, value),
-        None => {}
-    }
-    // The value may borrow from the record that is about to change.
-    let value = match inputs(arguments, context).any(1)? {
-        Value::Nil => return Ok(()),
-        value => value.into_owned(),
-    };
-    target(arguments)?.set(context, &value)
+    target(arguments)?.assign(context, arguments, |inputs| inputs.any(1))
 }
 
 fn limit(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
-    let first = inputs.strings(2)?;
-    let first: Vec<String> = first.into_iter().map(Into::into).collect();
     let target = target(arguments)?;
-    let OrderedMap(entries) = target.map(context)?;
-    if entries.len() <= limit {
+    if target.count_entries(context)? <= limit {
         return Ok(());
     }
+
+    let first = inputs.strings(2)?;
+    let first: Vec<String> = first.into_iter().map(Into::into).collect();
+    let OrderedMap(entries) = target.map(context)?;
     let is_first = |key: &str| first.iter().any(|first| first == key);
     let present = entries.iter().filter(|(key, _)| is_first(key)).count();
     let mut room = limit.saturating_sub(present);
@@ -225,7 +216,6 @@ fn merge_maps(
     context: &mut EvalContext<'_>,
 ) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
-    let OrderedMap(source) = inputs.map(1)?.into_owned();
     let (adds, replaces) = match &*inputs.text(2)? {
         "insert" => (true, false),
         "update" => (false, true),
@@ -233,7 +223,8 @@ fn merge_maps(
     };
     target(arguments)?.merge(
         context,
-        source,
+        arguments,
+        |inputs| inputs.any(1),
         |is_there| if is_there { replaces } else { adds },
     )
 }
@@ -254,6 +245,6 @@ fn truncate_all(
         }
         // Truncate at a character boundary to keep the string valid UTF-8.
         let end = text.floor_char_boundary(limit.saturating_sub(marker.len()));
-        Some(format!("{}{marker}", &text[..end]).into())
+        Some([&text[..end], marker.as_str()].concat().into())
     })
 }

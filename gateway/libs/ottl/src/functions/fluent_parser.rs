@@ -206,6 +206,5 @@ pub(super) fn decode_json(
     inputs
         .memory()
         .charge(protos::json_tree_size(text.as_bytes()))?;
-    let json = serde_json::from_str(&protos::lenient::replace_lone_surrogates(text));
-    Ok(json.ok().map(|json| super::parse::from_json(json, true)))
+    Ok(Value::from_json(text, true).ok().map(Value::into_owned))
 }

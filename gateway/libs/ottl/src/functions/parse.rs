@@ -5,8 +5,9 @@ mod severity;
 mod url;
 mod user_agent;
 
+use std::borrow::Cow;
+
 pub use csv::split as csv_fields;
-use serde_json::Value as Json;
 
 use super::{
     FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
@@ -27,29 +28,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("target", ParameterKind::Text),
             optional("parse_ints", ParameterKind::WrittenBool),
         ],
-        |inputs| {
-            let text = inputs.text(0)?;
-            inputs
-                .memory()
-                .charge(protos::json_tree_size(text.as_bytes()))?;
-            let parsed = serde_json::from_str(&protos::lenient::replace_lone_surrogates(&text));
-            match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
-                json @ (Json::Array(_) | Json::Object(_)) => {
-                    Ok(from_json(json, inputs.bool_or(1, false)?))
-                }
-                other => {
-                    let kind = match other {
-                        Json::Null => "nil",
-                        Json::Bool(_) => "bool",
-                        Json::Number(_) => "float64",
-                        _ => "string",
-                    };
-                    let message =
-                        format!("could not convert parsed value of type {kind} to JSON object");
-                    Err(EvalError::new(message))
-                }
-            }
-        },
+        parse_json,
     ),
     converter(
         "ParseCSV",
@@ -101,32 +80,25 @@ pub(super) const TABLE: &[OttlFunction] = &[
     ),
 ];
 
-/// As in Go, every JSON number becomes a double, unless `parse_ints` is set.
-pub(super) fn from_json(json: Json, parse_ints: bool) -> Value<'static> {
-    match json {
-        Json::Null => Value::Nil,
-        Json::Bool(value) => Value::Bool(value),
-        Json::Number(number) => match number.as_i64() {
-            Some(integer) if parse_ints => Value::Int(integer),
-            _ => Value::Double(number.as_f64().unwrap_or_default()),
-        },
-        Json::String(text) => text.into(),
-        Json::Array(values) => Value::List(
-            values
-                .into_iter()
-                .map(|value| from_json(value, parse_ints))
-                .collect(),
-        ),
-        Json::Object(entries) => {
-            let entries = entries.into_iter();
-            OrderedMap(
-                entries
-                    .map(|(key, value)| (key.into(), from_json(value, parse_ints)))
-                    .collect(),
-            )
-            .into()
-        }
-    }
+fn parse_json(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let text = inputs.text(0)?;
+    let parse_ints = inputs.bool_or(1, false)?;
+    inputs
+        .memory()
+        .charge(protos::json_tree_size(text.as_bytes()))?;
+
+    let parsed = match text {
+        Cow::Borrowed(text) => Value::from_json(text, parse_ints),
+        Cow::Owned(text) => Value::from_json(&text, parse_ints).map(Value::into_owned),
+    };
+    let kind = match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
+        value @ (Value::List(_) | Value::Map(_)) => return Ok(value),
+        Value::Int(_) => "float64",
+        scalar => scalar.type_name(),
+    };
+    Err(EvalError::new(format!(
+        "could not convert parsed value of type {kind} to JSON object"
+    )))
 }
 
 const CHECK_DELIMITERS: super::Check = |arguments, _| {

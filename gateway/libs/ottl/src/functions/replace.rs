@@ -10,9 +10,8 @@ use super::{
     Check, CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind,
     editor, literal_text, optional, required,
 };
-use crate::context::EvalContext;
 use crate::error::CheckError;
-use crate::value::MapBuilder;
+use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 const TARGET: FunctionParameter = required("target", ParameterKind::Path);
@@ -30,7 +29,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             FUNCTION,
             FORMAT,
         ],
-        replace_pattern,
+        |arguments, context| target(arguments)?.assign(context, arguments, replace_pattern),
     ),
     editor(
         "replace_all_patterns",
@@ -42,7 +41,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             FUNCTION,
             FORMAT,
         ],
-        replace_all_patterns,
+        |arguments, context| target(arguments)?.assign(context, arguments, replace_all_patterns),
     )
     .checked(IS_MODE),
     editor(
@@ -132,90 +131,80 @@ fn finish(
 }
 
 /// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
+/// Returns `None` if there is no match.
 fn replace(
     inputs: FunctionInputs<'_>,
     pattern: &Regex,
     text: &str,
     replacement: &str,
     function: usize,
-) -> Result<String, EvalError> {
-    let mut out = String::with_capacity(text.len());
+) -> Result<Option<String>, EvalError> {
+    let has_function = inputs.has(function);
+    if !has_function && !replacement.contains('$') {
+        return Ok(syntax::pattern::replace_matches(pattern, text, |_, out| {
+            out.push_str(replacement)
+        }));
+    }
+    if !pattern.is_match(text) {
+        return Ok(None);
+    }
+
+    let mut out = String::with_capacity(text.len() + replacement.len());
     let mut end = 0;
     for groups in pattern.captures_iter(text) {
-        let mut expanded = String::new();
-        syntax::pattern::expand(pattern, &groups, replacement, &mut expanded);
         // Group 0 is the whole match.
         let range = groups.get(0).map_or(end..end, |whole| whole.range());
         out.push_str(&text[end..range.start]);
-        if inputs.has(function) {
-            out.push_str(&finish(inputs, &expanded, function)?)
-        } else {
-            out.push_str(&expanded)
-        }
         end = range.end;
+
+        let start = out.len();
+        syntax::pattern::expand(pattern, &groups, replacement, &mut out);
+        if has_function {
+            let converted = finish(inputs, &out[start..], function)?;
+            out.replace_range(start.., &converted);
+        }
     }
     out.push_str(&text[end..]);
-    Ok(out)
+    Ok(Some(out))
 }
 
-fn replace_pattern(
-    arguments: &[CompiledArgument],
-    context: &mut EvalContext<'_>,
-) -> Result<(), EvalError> {
-    let inputs = inputs(arguments, context);
-    let target = target(arguments)?;
-    let Value::Text(text) = target.get(inputs.scope)? else {
-        return Ok(());
+/// Returns the new value of the target, or nil if it does not change.
+fn replace_pattern(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let Value::Text(text) = inputs.any(0)? else {
+        return Ok(Value::Nil);
     };
     let replacement = inputs.text(2)?;
     let pattern = inputs.pattern(1)?;
-    if !pattern.is_match(&text) {
-        return Ok(());
-    }
-    let replaced = Value::from(replace(inputs, &pattern, &text, &replacement, 3)?);
-    target.set(context, &replaced)
+    replace(inputs, &pattern, &text, &replacement, 3).map(Value::from)
 }
 
-fn replace_all_patterns(
-    arguments: &[CompiledArgument],
-    context: &mut EvalContext<'_>,
-) -> Result<(), EvalError> {
-    let target = target(arguments)?;
-    let map = target.map(context)?;
-    let inputs = inputs(arguments, context);
+/// Returns the new value of the target, or nil if it does not change.
+fn replace_all_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let OrderedMap(mut entries) = inputs.map(0)?;
     let replacement = inputs.text(3)?;
     let pattern = inputs.pattern(2)?;
-    let is_keys = &*inputs.text(1)? == "key";
-    let mut result = MapBuilder::default();
+    let replaces_keys = &*inputs.text(1)? == "key";
+
     let mut is_changed = false;
-    // If the converter fails, the string is left unchanged.
-    let replaced = |text: &str| {
-        if pattern.is_match(text) {
-            replace(inputs, &pattern, text, &replacement, 4).ok()
-        } else {
-            None
-        }
-    };
-    for (key, value) in map.0 {
-        match (&value, is_keys) {
-            (_, true) => {
-                let new = replaced(&key);
-                is_changed |= new.is_some();
-                result.set(new.map_or(key, Into::into), value);
-            }
-            (Value::Text(text), false) => {
-                let new = replaced(text);
-                is_changed |= new.is_some();
-                result.set(key, new.map_or(value, Into::into));
-            }
-            _ => result.set(key, value),
+    for (key, value) in &mut entries {
+        let text = match value {
+            _ if replaces_keys => key,
+            Value::Text(text) => text,
+            _ => continue,
+        };
+        // If the converter fails, the string is left unchanged.
+        if let Ok(Some(replaced)) = replace(inputs, &pattern, text, &replacement, 4) {
+            *text = Cow::Owned(replaced);
+            is_changed = true;
         }
     }
-    if is_changed {
-        target.set(context, &result.into())
+
+    // Collecting merges entries whose keys are now equal.
+    Ok(if is_changed {
+        Value::Map(entries.into_iter().collect())
     } else {
-        Ok(())
-    }
+        Value::Nil
+    })
 }
 
 /// A glob that matches a whole string. It supports `*`, `?`, `[a-z]` and `{a,b}`.

@@ -163,8 +163,9 @@ pub(super) const NO_GROUP: &str =
     "at least 1 named capture group must be supplied in the given regex";
 
 fn concat(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    const TYPICAL_BYTES: usize = 64;
     let between = inputs.text(1)?;
-    let mut joined = String::new();
+    let mut joined = String::with_capacity(TYPICAL_BYTES);
     for (index, part) in inputs.parts(0).iter().enumerate() {
         if index > 0 {
             joined.push_str(&between);
@@ -183,8 +184,9 @@ fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     let text = inputs.text(0)?;
     let mut found = OrderedMap::default();
     if let Some(groups) = pattern.captures(&text) {
-        for name in pattern.capture_names().flatten() {
-            let group = match groups.name(name) {
+        for (name, group) in pattern.capture_names().zip(groups.iter()) {
+            let Some(name) = name else { continue };
+            let group = match group {
                 Some(group) => group.as_str(),
                 None if inputs.bool_or(2, false)? => continue,
                 None => "",

@@ -6,7 +6,8 @@ use data_encoding::HEXLOWER;
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
 use super::{
-    FieldRef, FieldType, PointField, ResolvedPath, keys::pick, keys::value_type, tracestate,
+    FieldRef, FieldType, PathKey, PointField, ResolvedPath, keys::pick, keys::value_type,
+    tracestate,
 };
 use crate::EvalError;
 use crate::context::{ContextFrame, EvalContext};
@@ -40,6 +41,28 @@ impl ResolvedPath {
         self.place == NAME && self.keys.is_empty()
     }
 
+    /// Looks up a constant key in the cache or in a map body, without reading the other entries.
+    /// Returns `None` for any other path, and `Some(None)` if the key is missing.
+    fn look_up_entry<'v>(
+        &self,
+        context: &'v EvalContext<'v>,
+        key: &PathKey,
+    ) -> Option<Option<Value<'v>>> {
+        match (self.place.form, key) {
+            (FieldType::Cache, PathKey::Text(key)) => {
+                Some(context.cache.get(key).map(|value| value.borrowed()))
+            }
+            (FieldType::Body, PathKey::Text(key)) => {
+                let body = context.frame(self.place.frame).bytes(self.place.number);
+                match AttributeValue::new(body) {
+                    AttributeValue::Map(entries) => Some(entries.get(key).map(Value::from)),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
     /// Reads the current value.
     pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         let context = scope.context;
@@ -47,6 +70,10 @@ impl ResolvedPath {
         let Some((first, rest)) = self.keys.split_first() else {
             return self.place.read(context);
         };
+        if let Some(value) = self.look_up_entry(context, first) {
+            return value.map_or(Ok(Value::Nil), |value| pick(value, rest, scope, false));
+        }
+
         let attribute = |number| {
             let name = first.name(scope)?;
             match record.attribute(number, &name) {

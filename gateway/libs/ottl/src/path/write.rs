@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use protos::{MetricKind, write};
+use protos::{Fields, MetricKind, write};
 
 use super::keys::{EvaluatedKey, put, value_type};
 use super::read::{KINDS, point_field, points_name};
@@ -152,7 +152,7 @@ impl ResolvedPath {
 
     /// The field number, and the attribute key if any, under which the value is stored as an
     /// `AnyValue`.
-    fn encoded_target(&self, context: &EvalContext<'_>) -> Option<(u32, Option<&str>)> {
+    pub(super) fn encoded_target(&self, context: &EvalContext<'_>) -> Option<(u32, Option<&str>)> {
         match (self.place.form, &*self.keys) {
             (FieldType::Body, []) => Some((self.place.number, None)),
             (FieldType::Attributes, [PathKey::Text(key)]) => Some((self.place.number, Some(key))),
@@ -331,21 +331,22 @@ fn set_attributes(
     number: u32,
     value: &Value<'_>,
 ) -> Result<(), EvalError> {
-    let empty = OrderedMap::default();
-    let OrderedMap(entries) = match value {
-        Value::Nil => &empty,
-        Value::Map(map) => map,
+    let mut list = Vec::new();
+    match value {
+        Value::Nil => {}
+        Value::Map(map) => map.encode(&mut list)?,
         other => return Err(no_map(other)),
-    };
-    let mut messages = Vec::with_capacity(entries.len());
-    for (key, value) in entries {
-        let mut message = Vec::new();
-        write::bytes(&mut message, 1, key.as_bytes());
-        write::bytes(&mut message, 2, &value.encoded()?);
-        messages.push(Cow::Owned(message));
     }
-    record.set_all(number, &messages);
+    set_encoded_attributes(record, number, &list);
     Ok(())
+}
+
+/// Replaces the attributes in field `number` with those of an encoded `KeyValueList`.
+pub(super) fn set_encoded_attributes(record: &mut EncodedRecord<'_>, number: u32, list: &[u8]) {
+    let messages: Vec<_> = Fields::new(list)
+        .filter_map(|field| field.value.bytes().map(Cow::Borrowed))
+        .collect();
+    record.set_all(number, &messages);
 }
 
 fn set_messages(

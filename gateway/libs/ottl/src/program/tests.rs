@@ -509,3 +509,30 @@ fn error_mode_controls_error_handling() {
         );
     }
 }
+
+proptest! {
+    /// Constant keys take shortcuts that computed keys do not.
+    #[test]
+    fn constant_keys_equal_computed_keys(
+        request in logs(),
+        program in prop::collection::vec(prop_oneof![
+            r"set\((attributes|cache)(<[ab]>)?, (String\(body\)|cache(<[ab]>){0,2}|body<[ab]>|1)\)",
+            r#"merge_maps\((attributes|cache), (attributes|body|cache), "(insert|upsert)"\)"#,
+            r#"replace_pattern\((attributes|cache)<[ab]>, "[a-m]\*", "x"\)"#,
+        ], 1..5),
+    ) {
+        let run = |open: &str, close: &str| {
+            let texts: Vec<_> = program
+                .iter()
+                .map(|text| text.replace('<', open).replace('>', close))
+                .chain([r#"set(attributes["cache"], cache)"#.to_owned()])
+                .collect();
+            let level = Some(ContextLevel::Log);
+            let mode = ErrorMode::Silent;
+            let sequence = StatementSequence::new(Signal::Logs, level, &texts, &NONE, mode, compile);
+            applied(&sequence.unwrap(), &request.encode_to_vec())
+        };
+
+        prop_assert_eq!(run(r#"[""#, r#""]"#), run(r#"[Concat([""#, r#""], severity_text)]"#));
+    }
+}

@@ -1,6 +1,6 @@
 //! Converts values to and from encoded `AnyValue` messages, and to strings.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
 use protos::{AttributeValue, write};
 
@@ -25,20 +25,12 @@ impl<'v> Value<'v> {
             Self::Int(number) => write::varint(out, 3, *number as u64),
             Self::Double(number) => write::fixed64(out, 4, number.to_bits()),
             Self::Bytes(bytes) => write::bytes(out, 7, bytes),
-            Self::List(values) => {
-                let mut list = Vec::new();
-                for value in values {
-                    write::bytes(&mut list, 1, &value.encoded()?);
-                }
-                write::bytes(out, 5, &list);
-            }
-            Self::Map(OrderedMap(entries)) => {
-                let mut list = Vec::new();
-                for (key, value) in entries {
-                    write_attribute(&mut list, 1, key, &value.encoded()?);
-                }
-                write::bytes(out, 6, &list);
-            }
+            Self::List(values) => write::nested(out, 5, |out| {
+                values
+                    .iter()
+                    .try_for_each(|value| write::nested(out, 1, |out| value.encode(out)))
+            })?,
+            Self::Map(map) => write::nested(out, 6, |out| map.encode(out))?,
             Self::Time(_) | Self::Duration(_) | Self::Id(_) | Self::Messages(..) => {
                 let kind = self.type_name();
                 return Err(EvalError::new(format!(
@@ -63,6 +55,60 @@ impl<'v> Value<'v> {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Int(number) => number.to_string().into(),
             value => AttributeValue::new(&value.encoded()?).to_string().into(),
+        })
+    }
+}
+
+impl OrderedMap<'_> {
+    /// Appends the entries as a `KeyValueList`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), EvalError> {
+        self.0.iter().try_for_each(|(key, value)| {
+            write::nested(out, 1, |out| {
+                write::bytes(out, 1, key.as_bytes());
+                write::nested(out, 2, |out| value.encode(out))
+            })
+        })
+    }
+}
+
+/// Map entries in reusable buffers. They do not borrow from the record that they are merged into.
+#[derive(Debug, Default)]
+pub(crate) struct EncodedEntries {
+    keys: String,
+    values: Vec<u8>,
+    locations: Vec<EntryLocation>,
+}
+
+#[derive(Debug)]
+struct EntryLocation {
+    key: Range<usize>,
+    /// An error matters only if the merge does not skip the entry.
+    value: Result<Range<usize>, EvalError>,
+}
+
+impl EncodedEntries {
+    pub(crate) fn clear(&mut self) {
+        self.keys.clear();
+        self.values.clear();
+        self.locations.clear();
+    }
+
+    pub(crate) fn push(&mut self, key: &str, value: &Value<'_>) {
+        let key_start = self.keys.len();
+        let value_start = self.values.len();
+        self.keys.push_str(key);
+        let result = value.encode(&mut self.values);
+
+        self.locations.push(EntryLocation {
+            key: key_start..self.keys.len(),
+            value: result.map(|()| value_start..self.values.len()),
+        });
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&str, Result<&[u8], EvalError>)> {
+        self.locations.iter().map(|location| {
+            let value = location.value.clone().map(|range| &self.values[range]);
+            (&self.keys[location.key.clone()], value)
         })
     }
 }
