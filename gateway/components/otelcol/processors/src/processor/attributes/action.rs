@@ -1,5 +1,6 @@
 //! The `action` block: one modification of an item's attributes.
 
+use data_encoding::HEXLOWER;
 use engine::{batch::BatchContext, relabel::search};
 use otelcol_shared::handler::attribute_key;
 use protos::{
@@ -365,7 +366,7 @@ fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
         AttributeValue::Double(value) => Sha256::digest(value.to_le_bytes()),
         _ => return "".into(),
     };
-    format!("{sum:x}").as_str().into()
+    HEXLOWER.encode_mut_str(&sum, &mut [0; 64]).into()
 }
 
 impl TargetType {

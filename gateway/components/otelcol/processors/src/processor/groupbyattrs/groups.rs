@@ -2,8 +2,7 @@
 //!
 //! Items are copied in encoded form. Only those that lose attributes are re-encoded.
 
-use std::{borrow::Cow, collections::HashMap};
-
+use hashbrown::HashMap;
 use protos::{Fields, MemoryMeter, Metric, MetricKind, Signal, resources, write};
 
 /// Field numbers common to all signals: the resource or scope, its children, and its schema URL.
@@ -30,6 +29,10 @@ pub(super) fn regroup(
 ) -> Option<Vec<u8>> {
     meter.charge(COPIES * body.len()).then_some(())?;
     let mut groups = ResourceGroups::default();
+    let mut splitter = ItemSplitter {
+        keys,
+        ..ItemSplitter::default()
+    };
     for resource in resources(body) {
         groups.recent.clear();
         let scopes = resource.scopes();
@@ -48,13 +51,13 @@ pub(super) fn regroup(
                     Signal::Logs => 6,
                     Signal::Traces => 9,
                     Signal::Metrics => {
-                        groups.add_metric(resource, scope, entry, keys, meter)?;
+                        groups.add_metric(resource, scope, entry, &mut splitter, meter)?;
                         continue;
                     }
                 };
-                let (moved, rest) = extract_attributes(entry, attributes, keys);
+                let (moved, rest) = splitter.split(entry, attributes);
                 let group = groups.of(resource, moved, meter)?;
-                write::bytes(&mut group.scope(scope, meter)?.entries, INNER, &rest);
+                write::bytes(&mut group.scope(scope, meter)?.entries, INNER, rest);
             }
         }
     }
@@ -66,27 +69,50 @@ fn charge_group(meter: &mut dyn MemoryMeter, bytes: usize) -> Option<()> {
     meter.charge(GROUP_BYTES + COPIES * bytes).then_some(())
 }
 
-/// Splits an item into the attributes named by `keys`, in that order, and the rest.
-fn extract_attributes<'a>(
-    item: &'a [u8],
-    field: u32,
-    keys: &[String],
-) -> (Vec<&'a [u8]>, Cow<'a, [u8]>) {
-    let attributes = || messages(item, field);
-    let find = |key: &String| attributes().find(|attribute| key_of(attribute) == key.as_bytes());
-    let moved: Vec<&[u8]> = keys.iter().filter_map(find).collect();
-    if moved.is_empty() {
-        return (moved, Cow::Borrowed(item));
-    }
-    let mut rest = Vec::with_capacity(item.len());
-    for part in Fields::new(item) {
-        let key = part.value.bytes().filter(|_| part.number == field);
-        let is_moved = key.is_some_and(|attribute| has_key(&moved, key_of(attribute)));
-        if !is_moved {
-            rest.extend_from_slice(part.raw);
+/// Separates the grouping attributes from items, reusing its buffers.
+#[derive(Default)]
+struct ItemSplitter<'a> {
+    keys: &'a [String],
+    /// The attributes that have one of the keys, in wire order.
+    matching: Vec<&'a [u8]>,
+    moved: Vec<&'a [u8]>,
+    rest: Vec<u8>,
+}
+
+impl<'a> ItemSplitter<'a> {
+    /// Returns the attributes in field `number` that `keys` name, in that order, and the rest of the item.
+    fn split(&mut self, item: &'a [u8], number: u32) -> (&[&'a [u8]], &[u8]) {
+        let keys = self.keys.iter().map(String::as_bytes);
+        self.matching.clear();
+        self.moved.clear();
+        self.rest.clear();
+
+        let mut copied = 0;
+        let mut offset = 0;
+        for field in Fields::new(item) {
+            if field.number == number
+                && let Some(attribute) = field.value.bytes()
+            {
+                let key = key_of(attribute);
+                if keys.clone().any(|wanted| wanted == key) {
+                    self.matching.push(attribute);
+                    self.rest.extend_from_slice(&item[copied..offset]);
+                    copied = offset + field.raw.len();
+                }
+            }
+            offset += field.raw.len();
         }
+        self.rest.extend_from_slice(&item[copied..]);
+
+        for key in keys {
+            let first = self
+                .matching
+                .iter()
+                .find(|attribute| key_of(attribute) == key);
+            self.moved.extend(first.copied());
+        }
+        (&self.moved, &self.rest)
     }
-    (moved, Cow::Owned(rest))
 }
 
 fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
@@ -148,18 +174,18 @@ impl<'a> ResourceGroups<'a> {
     fn of(
         &mut self,
         resource: ParentFields<'a>,
-        moved: Vec<&'a [u8]>,
+        moved: &[&'a [u8]],
         meter: &mut dyn MemoryMeter,
     ) -> Option<&mut ResourceGroup<'a>> {
-        let place = match self.recent.get(&moved) {
+        let place = match self.recent.get(moved) {
             Some(place) => *place,
             None => {
                 let groups = self.list.len();
-                let place = self.find(resource, &moved);
+                let place = self.find(resource, moved);
                 if place == groups {
                     charge_group(meter, resource.identity.len() + resource.schema_url.len())?;
                 }
-                self.recent.insert(moved, place);
+                self.recent.insert(moved.to_vec(), place);
                 place
             }
         };
@@ -203,7 +229,7 @@ impl<'a> ResourceGroups<'a> {
         resource: ParentFields<'a>,
         scope: ParentFields<'a>,
         metric: &'a [u8],
-        keys: &[String],
+        splitter: &mut ItemSplitter<'a>,
         meter: &mut dyn MemoryMeter,
     ) -> Option<()> {
         let (mut head, mut found) = (Vec::new(), None);
@@ -215,7 +241,7 @@ impl<'a> ResourceGroups<'a> {
         }
         let Some((kind, field, data)) = found.filter(|_| Metric::new(metric).count_points() > 0)
         else {
-            let scope = self.of(resource, Vec::new(), meter)?.scope(scope, meter)?;
+            let scope = self.of(resource, &[], meter)?.scope(scope, meter)?;
             write::bytes(&mut scope.entries, INNER, metric);
             return Some(());
         };
@@ -225,7 +251,7 @@ impl<'a> ResourceGroups<'a> {
         }
         let key = (field, head, rest);
         for point in messages(data, POINTS) {
-            let (moved, point) = extract_attributes(point, kind.attributes(), keys);
+            let (moved, point) = splitter.split(point, kind.attributes());
             let scope = self.of(resource, moved, meter)?.scope(scope, meter)?;
             let place = match scope.places.get(&key) {
                 Some(place) => *place,
@@ -241,7 +267,7 @@ impl<'a> ResourceGroups<'a> {
                     place
                 }
             };
-            write::bytes(&mut scope.metrics[place].data, POINTS, &point);
+            write::bytes(&mut scope.metrics[place].data, POINTS, point);
         }
         Some(())
     }

@@ -1,11 +1,11 @@
 //! The replacement for masked text.
 
-use std::sync::LazyLock;
+use std::{borrow::Cow, sync::LazyLock};
 
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
 use md5::Md5;
-use regex::{Captures, Regex};
+use regex::Regex;
 use sha1::Sha1;
 use sha3::{Digest, Sha3_256};
 use support::ArgumentError;
@@ -54,24 +54,25 @@ impl MaskFunction {
 
     /// Masks the whole text.
     pub(super) fn mask_all(&self, text: &str) -> String {
-        self.mask_matches(&LINES, text)
+        self.mask_matches(&LINES, text).unwrap_or_default()
     }
 
-    /// Masks every match of `pattern`.
-    pub(super) fn mask_matches(&self, pattern: &Regex, text: &str) -> String {
-        let covered = pattern.replace_all(text, |found: &Captures<'_>| self.of(&found[0]));
-        covered.into_owned()
+    /// Masks every match of `pattern`. Returns `None` if there is none.
+    pub(super) fn mask_matches(&self, pattern: &Regex, text: &str) -> Option<String> {
+        syntax::pattern::replace_matches(pattern, text, |matched, out| {
+            out.push_str(&self.of(matched))
+        })
     }
 
-    fn of(&self, text: &str) -> String {
-        match self {
-            Self::Constant(text) => text.clone(),
+    fn of(&self, text: &str) -> Cow<'_, str> {
+        Cow::Owned(match self {
+            Self::Constant(mask) => return Cow::Borrowed(mask),
             Self::Md5 => format!("{:x}", Md5::digest(text)),
             Self::Sha1 => format!("{:x}", Sha1::digest(text)),
             Self::Sha3 => format!("{:x}", Sha3_256::digest(text)),
             Self::HmacSha256(key) => sign(hmac::HMAC_SHA256, key, text),
             Self::HmacSha512(key) => sign(hmac::HMAC_SHA512, key, text),
-        }
+        })
     }
 }
 

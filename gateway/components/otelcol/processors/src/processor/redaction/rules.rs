@@ -1,8 +1,9 @@
 //! The rules that remove and mask attributes.
 
-use std::{borrow::Cow, collections::HashSet};
+use std::borrow::Cow;
 
 use engine::relabel::search;
+use hashbrown::HashSet;
 use protos::{
     Attribute, AttributeValue, Fields, MemoryMeter, Signal, Span,
     edit::{AttributeList, Encoded, Message, edit_metered},
@@ -149,7 +150,8 @@ impl RedactionRules {
     fn span(&self, message: &mut Message<'_, '_>) {
         let span = Span::new(message.bytes());
         self.attributes(message);
-        if !has(&self.allowed_values, span.name())
+        if self.sanitizers.sanitizes_span_names()
+            && !has(&self.allowed_values, span.name())
             && let Some(name) = self.sanitizers.span_name(span)
         {
             message.set_text(NAME_FIELD, name);
@@ -161,13 +163,15 @@ impl RedactionRules {
         let system = self
             .sanitizers
             .system(|key| list.get(key).map(Encoded::view));
-        list.retain(|key| {
-            let stays = self.ignores(key) || self.allows(key);
-            if !stays {
-                report.removed.record(key);
-            }
-            stays
-        });
+        if self.allowed_keys.is_some() {
+            list.retain(|key| {
+                let stays = self.ignores(key) || self.allows(key);
+                if !stays {
+                    report.removed.record(key);
+                }
+                stays
+            });
+        }
         list.update(|key, value| {
             if self.ignores(key) {
                 report.ignored.record(key);
@@ -244,7 +248,8 @@ impl RedactionRules {
             AttributeValue::Array(_) => {
                 let mut place = 0;
                 rewrite(value, LIST, |element| {
-                    let path = join(path, &format!("[{place}]"));
+                    let subscript = format!("[{place}]");
+                    let path = join(path, &subscript);
                     place += 1;
                     let changed = self.value(&path, element, report);
                     changed.map_or(ElementOutcome::Kept, ElementOutcome::Changed)
@@ -283,8 +288,8 @@ impl RedactionRules {
     ) -> Option<String> {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.blocked_values {
-            if pattern.is_match(&masked) {
-                masked = Cow::Owned(self.mask.mask_matches(pattern, &masked));
+            if let Some(replaced) = self.mask.mask_matches(pattern, &masked) {
+                masked = Cow::Owned(replaced);
             }
         }
         let masked = sanitize(masked);
@@ -296,10 +301,10 @@ fn has(patterns: &[Regex], text: &str) -> bool {
     patterns.iter().any(|pattern| pattern.is_match(text))
 }
 
-fn join(path: &str, part: &str) -> String {
+fn join<'p>(path: &str, part: &'p str) -> Cow<'p, str> {
     match path {
-        "" => part.to_owned(),
-        path => format!("{path}.{part}"),
+        "" => part.into(),
+        path => [path, part].join(".").into(),
     }
 }
 

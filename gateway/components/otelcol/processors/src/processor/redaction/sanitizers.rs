@@ -172,6 +172,10 @@ impl Sanitizers {
         databases.fold(text, |text, (kind, _)| kind.sanitize(&text, None).into())
     }
 
+    pub(super) fn sanitizes_span_names(&self) -> bool {
+        self.url_names || self.database_names
+    }
+
     /// Returns a span's sanitized name, if it changes.
     pub(super) fn span_name(&self, span: Span<'_>) -> Option<String> {
         let (name, kind) = (span.name(), span.kind());
