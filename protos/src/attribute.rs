@@ -110,6 +110,7 @@ impl<'a> AttributeValue<'a> {
     pub fn to_text(&self) -> Cow<'a, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
+            Self::Int(number) => Cow::Owned(itoa::Buffer::new().format(*number).to_owned()),
             value => Cow::Owned(value.to_string()),
         }
     }
