@@ -171,7 +171,7 @@ fn join<'a>(fields: impl Iterator<Item = Field<'a>>) -> Vec<u8> {
 }
 
 /// Concatenates fields in sorted order, so that attribute order does not affect identity.
-pub(crate) fn sorted<'a>(fields: impl Iterator<Item = Field<'a>>) -> Identity {
+fn sorted<'a>(fields: impl Iterator<Item = Field<'a>>) -> Identity {
     let mut fields: Vec<&[u8]> = fields.map(|field| field.raw).collect();
     fields.sort_unstable();
     fields.concat().into()

@@ -1,6 +1,7 @@
 //! Converts metrics between cumulative and delta temporality.
 
 mod deltas;
+mod point;
 mod point_value;
 mod starts;
 mod totals;
@@ -13,9 +14,10 @@ pub use starts::{StartTimePolicy, StartTimes};
 pub use totals::{AppliedDeltas, RunningTotals};
 pub use transfer::{KeyedSeries, MovableState};
 
+use self::point::{ParsedPoint, copy_without, write_series_key};
 use crate::edit::edit;
-use crate::field::{Fields, write_bytes, write_varint};
-use crate::latest::{Identity, identity, metric_identity, sorted};
+use crate::field::{write_bytes, write_varint};
+use crate::latest::{Identity, identity, metric_identity};
 use crate::metric::{DataPoint, Metric, MetricKind, POINTS};
 use crate::{Resource, Scope, Signal, StateCharge};
 
@@ -23,12 +25,6 @@ use crate::{Resource, Scope, Signal, StateCharge};
 const TEMPORALITY: u32 = 2;
 const DELTA: i32 = 1;
 const CUMULATIVE: i32 = 2;
-
-/// The "no recorded value" flag.
-const NO_VALUE: u32 = 1;
-
-/// Longer attributes are hashed, so that a limit on series also limits the memory of their keys.
-const KEY_ATTRIBUTES_BYTES_MAX: usize = 256;
 
 /// The drop reason for a point whose series exceeds a limit.
 const TOO_MANY_SERIES: &str = "too_many_series";
@@ -84,48 +80,65 @@ enum PointOutcome {
     Dropped(&'static str),
 }
 
-/// Converts the `chosen` metrics, setting their temporality to `to` if given. `point` is called
-/// with each data point and its series key.
+/// Converts the `chosen` metrics, setting their temporality to `to` if given. `convert_point` is
+/// called with each data point and its series key.
 fn convert(
     body: &[u8],
     to: Option<i32>,
     chosen: impl Fn(Metric<'_>) -> bool,
-    mut point: impl FnMut(DataPoint<'_>, Vec<u8>) -> PointOutcome,
+    mut convert_point: impl FnMut(ParsedPoint<'_>, &[u8]) -> PointOutcome,
 ) -> Converted {
     let mut dropped = BTreeMap::new();
+    let mut points = Vec::new();
+    let mut attributes = Vec::new();
+    let mut key = Vec::new();
+
     let body = edit(Signal::Metrics, body, |resource| {
-        let around = identity(Resource::new(resource.bytes()).identity());
+        let resource_identity = identity(Resource::new(resource.bytes()).identity());
         resource.each(&mut |scope| {
-            let inner = identity(Scope::new(scope.bytes()).identity());
+            let scope_identity = identity(Scope::new(scope.bytes()).identity());
             scope.each(&mut |entry| {
                 let metric = Metric::new(entry.bytes());
-                if metric.count_points() == 0 || !chosen(metric) {
+                if metric.points().next().is_none() || !chosen(metric) {
                     return;
                 }
-                let place = hash([&around, &inner, &metric_identity(metric)]);
-                let mut points = Vec::new();
-                let mut all: Vec<DataPoint<'_>> = metric.points().collect();
+                let Some((number, mut data)) = copy_data_header(metric, to) else {
+                    return;
+                };
+                let header_bytes = data.len();
+                let metric_hash = hash_identities(
+                    [
+                        &resource_identity,
+                        &scope_identity,
+                        &metric_identity(metric),
+                    ],
+                    &mut key,
+                );
+
+                attributes.clear();
+                for point in metric.points() {
+                    points.push(ParsedPoint::parse(point, &mut attributes));
+                }
                 // Some clients send the newest point first.
-                all.sort_by_key(|point| point.time_unix_nano());
-                for found in all {
-                    match point(found, series(&place, found)) {
-                        PointOutcome::Kept => write_bytes(&mut points, POINTS, found.bytes()),
-                        PointOutcome::Changed(changed) => {
-                            write_bytes(&mut points, POINTS, &changed)
-                        }
+                points.sort_by_key(|(point, _)| point.time);
+
+                for (point, range) in points.drain(..) {
+                    write_series_key(&mut key, &metric_hash, &attributes[range]);
+                    match convert_point(point, &key) {
+                        PointOutcome::Kept => write_bytes(&mut data, POINTS, point.encoded.bytes()),
+                        PointOutcome::Changed(changed) => write_bytes(&mut data, POINTS, &changed),
                         PointOutcome::AfterZero(zero, changed) => {
-                            write_bytes(&mut points, POINTS, &zero);
-                            write_bytes(&mut points, POINTS, &changed);
+                            write_bytes(&mut data, POINTS, &zero);
+                            write_bytes(&mut data, POINTS, &changed);
                         }
                         PointOutcome::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
                     }
                 }
-                match (points.is_empty(), data(metric, to)) {
-                    (false, Some((number, mut data))) => {
-                        data.extend(points);
-                        entry.set_message(number, data);
-                    }
-                    _ => entry.remove(),
+
+                if data.len() > header_bytes {
+                    entry.set_message(number, data);
+                } else {
+                    entry.remove();
                 }
             });
         });
@@ -134,47 +147,28 @@ fn convert(
 }
 
 /// Every series key starts with its resource, scope and metric, so these are hashed and not copied.
-fn hash(parts: [&Identity; 3]) -> [u8; 16] {
-    let mut joined = Vec::new();
-    for part in parts {
-        write_bytes(&mut joined, 1, part);
+fn hash_identities(identities: [&Identity; 3], buffer: &mut Vec<u8>) -> [u8; 16] {
+    buffer.clear();
+    for identity in identities {
+        write_bytes(buffer, 1, identity);
     }
-    xxhash_rust::xxh3::xxh3_128(&joined).to_le_bytes()
-}
-
-/// The series key of a point, excluding its start time.
-fn series(place: &[u8], point: DataPoint<'_>) -> Vec<u8> {
-    let number = point.kind().attributes();
-    let attributes = point.fields().filter(|field| field.number == number);
-    let mut series = place.to_vec();
-    let attributes = sorted(attributes);
-    if attributes.len() > KEY_ATTRIBUTES_BYTES_MAX {
-        write_bytes(
-            &mut series,
-            4,
-            &xxhash_rust::xxh3::xxh3_128(&attributes).to_le_bytes(),
-        );
-    } else {
-        write_bytes(&mut series, 2, &attributes);
-    }
-    series
+    xxhash_rust::xxh3::xxh3_128(buffer).to_le_bytes()
 }
 
 /// Returns the number and content of a metric's data field without points, optionally with a new
 /// temporality.
-fn data(metric: Metric<'_>, temporality: Option<i32>) -> Option<(u32, Vec<u8>)> {
+fn copy_data_header(metric: Metric<'_>, temporality: Option<i32>) -> Option<(u32, Vec<u8>)> {
     let data = metric
         .fields()
-        .filter(|field| MetricKind::from_field(field.number).is_some());
-    let data = data.last()?;
-    let rest = Fields::new(data.value.bytes()?);
-    let rest = rest.filter(|field| field.number != POINTS);
-    let rest = rest.filter(|field| temporality.is_none() || field.number != TEMPORALITY);
-    let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
-    if let Some(temporality) = temporality {
-        write_varint(&mut out, TEMPORALITY, temporality as u64);
-    }
-    Some((data.number, out))
+        .filter(|field| MetricKind::from_field(field.number).is_some())
+        .last()?;
+    let Some(temporality) = temporality else {
+        return Some((data.number, copy_without(data.value.bytes()?, &[POINTS])));
+    };
+
+    let mut header = copy_without(data.value.bytes()?, &[POINTS, TEMPORALITY]);
+    write_varint(&mut header, TEMPORALITY, temporality as u64);
+    Some((data.number, header))
 }
 
 /// Returns `delta` with the start time of `total` and the sum of both values, or `None` if their

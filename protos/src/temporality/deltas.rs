@@ -1,14 +1,14 @@
 //! Converts cumulative metrics to deltas.
 
-use std::collections::{HashMap, HashSet};
-
+use hashbrown::{HashMap, HashSet};
 use prost::{DecodeError, Message};
 
+use super::point::{ParsedPoint, START, copy_without};
 use super::point_value::{Discontinuity, PointValue};
 use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
 use super::{
-    Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES, UndoableState,
-    charge_series, convert, is_total, series_bytes,
+    Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState, charge_series,
+    convert, is_total, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
@@ -206,19 +206,24 @@ impl DeltaState {
 
     fn point(
         &mut self,
-        point: DataPoint<'_>,
-        series: Vec<u8>,
+        parsed: ParsedPoint<'_>,
+        series: &[u8],
         first: FirstPointPolicy,
         parts: &mut SentDeltas,
     ) -> PointOutcome {
-        if point.flags() & NO_VALUE != 0 {
+        let ParsedPoint {
+            encoded: point,
+            start,
+            time,
+            has_value,
+        } = parsed;
+        if !has_value {
             return PointOutcome::Dropped("no_value");
         }
         let Some(mut total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return PointOutcome::Kept;
         };
-        let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
-        let series = series_key(series, point, &total);
+        let series = series_key(series, start, &total);
         let known = self.series.get(&series);
         if known.is_some_and(|sent| time < sent.time) {
             return PointOutcome::Dropped("older");
@@ -289,24 +294,23 @@ impl DeltaState {
 }
 
 /// A new start time or value type makes a new series.
-fn series_key(mut series: Vec<u8>, point: DataPoint<'_>, total: &PointValue) -> Identity {
-    write_fixed64(&mut series, 3, point.start_time_unix_nano());
-    series.push(u8::from(matches!(total, PointValue::Int(_))));
-    series.into()
+fn series_key(series: &[u8], start: u64, total: &PointValue) -> Identity {
+    const SUFFIX_BYTES: usize = 10;
+    let mut key = Vec::with_capacity(series.len() + SUFFIX_BYTES);
+    key.extend_from_slice(series);
+    write_fixed64(&mut key, 3, start);
+    key.push(u8::from(matches!(total, PointValue::Int(_))));
+    key.into()
 }
 
 /// Encodes the first point of a series as a delta. Like later deltas, it has no minimum or maximum.
 fn first_delta(point: DataPoint<'_>, start: u64) -> Vec<u8> {
-    const START: u32 = 2;
     let removed: &[u32] = match point.kind() {
         MetricKind::Histogram => &[START, 11, 12],
         MetricKind::ExponentialHistogram => &[START, 12, 13],
         _ => &[START],
     };
-    let rest = point
-        .fields()
-        .filter(|field| !removed.contains(&field.number));
-    let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
+    let mut out = copy_without(point.bytes(), removed);
     write_fixed64(&mut out, START, start);
     out
 }

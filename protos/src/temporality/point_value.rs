@@ -1,5 +1,6 @@
 //! Addition and subtraction of data point values.
 
+use super::point::{START, copy_without};
 use crate::field::{self, Fields, Value, varints, write_bytes, write_fixed64, write_varint};
 use crate::metric::{DataPoint, MetricKind};
 use crate::varint;
@@ -21,8 +22,8 @@ pub(super) enum Discontinuity {
 pub(super) enum PointValue {
     Int(i64),
     Double(f64),
-    Histogram(HistogramValue),
-    Exponential(ExponentialValue),
+    Histogram(Box<HistogramValue>),
+    Exponential(Box<ExponentialValue>),
     Summary { count: u64, sum: f64 },
 }
 
@@ -62,16 +63,16 @@ struct BucketCounts {
 }
 
 impl PointValue {
-    /// The memory of the buckets. An exponential histogram gains buckets over time, so it counts as
+    /// The memory of a histogram. An exponential histogram gains buckets over time, so it counts as
     /// having at least the usual maximum.
     pub(super) fn heap_bytes(&self) -> usize {
         let buckets = match self {
             Self::Histogram(value) => value.bounds.len() + value.buckets.len(),
             Self::Exponential(value) => (value.positive.counts.len() + value.negative.counts.len())
                 .max(BUCKETS_MAX as usize),
-            Self::Int(_) | Self::Double(_) | Self::Summary { .. } => 0,
+            Self::Int(_) | Self::Double(_) | Self::Summary { .. } => return 0,
         };
-        buckets * size_of::<u64>()
+        size_of::<ExponentialValue>() + buckets * size_of::<u64>()
     }
 
     /// Returns `None` for a gauge or a point without a value.
@@ -96,21 +97,23 @@ impl PointValue {
                     });
                 values.last()
             }
-            MetricKind::Histogram => Some(Self::Histogram(HistogramValue {
+            MetricKind::Histogram => Some(Self::Histogram(Box::new(HistogramValue {
                 count: field::fixed64(message, 4),
                 values: HistogramStats::read(message, [5, 11, 12]),
                 bounds: fixed64s(message, 7),
                 buckets: fixed64s(message, 6),
-            })),
-            MetricKind::ExponentialHistogram => Some(Self::Exponential(ExponentialValue {
-                count: field::fixed64(message, 4),
-                values: HistogramStats::read(message, [5, 12, 13]),
-                scale: decode_zigzag(field::varint(message, 6)),
-                zeros: field::fixed64(message, 7),
-                zero_threshold: f64::from_bits(field::fixed64(message, 14)),
-                positive: BucketCounts::read(message, 8),
-                negative: BucketCounts::read(message, 9),
-            })),
+            }))),
+            MetricKind::ExponentialHistogram => {
+                Some(Self::Exponential(Box::new(ExponentialValue {
+                    count: field::fixed64(message, 4),
+                    values: HistogramStats::read(message, [5, 12, 13]),
+                    scale: decode_zigzag(field::varint(message, 6)),
+                    zeros: field::fixed64(message, 7),
+                    zero_threshold: f64::from_bits(field::fixed64(message, 14)),
+                    positive: BucketCounts::read(message, 8),
+                    negative: BucketCounts::read(message, 9),
+                })))
+            }
             MetricKind::Summary => Some(Self::Summary {
                 count: field::fixed64(message, 4),
                 sum: f64::from_bits(field::fixed64(message, 5)),
@@ -121,16 +124,14 @@ impl PointValue {
 
     /// Encodes `point` with this value and start time.
     pub(super) fn write(&self, point: DataPoint<'_>, start: u64) -> Vec<u8> {
-        let replaced: &[u32] = match self {
-            Self::Int(_) | Self::Double(_) => &[2, 4, 6],
-            Self::Summary { .. } => &[2, 4, 5],
-            Self::Histogram(_) => &[2, 4, 5, 6, 11, 12],
-            Self::Exponential(_) => &[2, 4, 5, 6, 7, 8, 9, 12, 13, 14],
+        let message = point.bytes();
+        let mut out = match self {
+            Self::Int(_) | Self::Double(_) => copy_without(message, &[START, 4, 6]),
+            Self::Summary { .. } => copy_without(message, &[START, 4, 5]),
+            Self::Histogram(_) => copy_without(message, &[START, 4, 5, 6, 11, 12]),
+            Self::Exponential(_) => copy_without(message, &[START, 4, 5, 6, 7, 8, 9, 12, 13, 14]),
         };
-        let rest = point.fields();
-        let rest = rest.filter(|field| !replaced.contains(&field.number));
-        let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
-        write_fixed64(&mut out, 2, start);
+        write_fixed64(&mut out, START, start);
         self.append_fields(out)
     }
 
@@ -185,9 +186,12 @@ impl PointValue {
         match (self, earlier) {
             (Self::Int(new), Self::Int(old)) if new >= old => Ok(Self::Int(new.wrapping_sub(*old))),
             (Self::Double(new), Self::Double(old)) if new >= old => Ok(Self::Double(new - old)),
-            (Self::Histogram(new), Self::Histogram(old)) => new.since(old).map(Self::Histogram),
+            (Self::Histogram(new), Self::Histogram(old)) => {
+                new.since(old).map(Box::new).map(Self::Histogram)
+            }
             (Self::Exponential(new), Self::Exponential(old)) => new
                 .since(old)
+                .map(Box::new)
                 .map(Self::Exponential)
                 .ok_or(Discontinuity::Reset),
             (
@@ -212,7 +216,7 @@ impl PointValue {
             (Self::Exponential(all), Self::Exponential(part)) => {
                 // An earlier delta can have finer buckets.
                 if let Some(left) = all.less(&part.rescaled(all.scale, all.zero_threshold)) {
-                    *all = left;
+                    **all = left;
                 }
             }
             (all, part) => {
@@ -230,8 +234,12 @@ impl PointValue {
             (Self::Int(all), Self::Double(more)) => Self::Double(*all as f64 + more),
             (Self::Double(all), Self::Int(more)) => Self::Double(all + *more as f64),
             (Self::Double(all), Self::Double(more)) => Self::Double(all + more),
-            (Self::Histogram(all), Self::Histogram(more)) => Self::Histogram(all.with(more)?),
-            (Self::Exponential(all), Self::Exponential(more)) => Self::Exponential(all.with(more)),
+            (Self::Histogram(all), Self::Histogram(more)) => {
+                Self::Histogram(Box::new(all.with(more)?))
+            }
+            (Self::Exponential(all), Self::Exponential(more)) => {
+                Self::Exponential(Box::new(all.with(more)))
+            }
             _ => return None,
         })
     }
@@ -255,12 +263,17 @@ impl PointValue {
 impl HistogramStats {
     /// Reads the sum, minimum and maximum from the given fields.
     fn read(message: &[u8], numbers: [u32; 3]) -> Self {
-        let [sum, min, max] = numbers.map(|number| {
-            let is_there = Fields::new(message).any(|field| field.number == number);
-            let value = is_there.then(|| f64::from_bits(field::fixed64(message, number)));
-            // NaN is treated as absent.
-            value.filter(|value| !value.is_nan())
-        });
+        let mut values = [None; 3];
+        for field in Fields::new(message) {
+            if let Value::Fixed64(bits) = field.value
+                && let Some(index) = numbers.iter().position(|number| *number == field.number)
+            {
+                // NaN is treated as absent.
+                values[index] = Some(f64::from_bits(bits)).filter(|value| !value.is_nan());
+            }
+        }
+
+        let [sum, min, max] = values;
         Self { sum, min, max }
     }
 

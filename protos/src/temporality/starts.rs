@@ -1,12 +1,12 @@
 //! Infers start times for cumulative metrics that lack them.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use hashbrown::{HashMap, hash_map::Entry};
 
+use super::point::{ParsedPoint, START, copy_without};
 use super::point_value::PointValue;
 use super::{
-    CUMULATIVE, Converted, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES, charge_series,
-    convert, is_total, series_bytes,
+    CUMULATIVE, Converted, ExpiringState, PointOutcome, TOO_MANY_SERIES, charge_series, convert,
+    is_total, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
@@ -84,26 +84,31 @@ impl StartTimes {
 
     fn point(
         &mut self,
-        point: DataPoint<'_>,
-        series: Vec<u8>,
+        parsed: ParsedPoint<'_>,
+        series: &[u8],
         begin: StartTimePolicy,
         now: u64,
     ) -> PointOutcome {
-        let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
+        let ParsedPoint {
+            encoded: point,
+            start,
+            time,
+            has_value,
+        } = parsed;
         // A start time equal to the timestamp means unknown.
         if start != 0 && start != time {
             return PointOutcome::Kept;
         }
-        if point.flags() & NO_VALUE != 0 {
-            let known = self.series.get(series.as_slice());
+        if !has_value {
+            let known = self.series.get(series);
             let known = known.filter(|known| known.start < time);
             return known.map_or(PointOutcome::Kept, |known| started(point, known.start));
         }
         let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return PointOutcome::Kept;
         };
-        let charged = self.series.get(series.as_slice()).map(|known| known.bytes);
-        let needed = series_bytes::<SeriesStart>(&series, &total);
+        let charged = self.series.get(series).map(|known| known.bytes);
+        let needed = series_bytes::<SeriesStart>(series, &total);
         let Some(bytes) = charge_series(&mut self.charge, charged, needed) else {
             return match begin {
                 StartTimePolicy::BehindFirst => PointOutcome::Dropped(TOO_MANY_SERIES),
@@ -166,9 +171,7 @@ impl SeriesStart {
 
 /// Returns the point with a new start time.
 fn started(point: DataPoint<'_>, start: u64) -> PointOutcome {
-    const START: u32 = 2;
-    let rest = point.fields().filter(|field| field.number != START);
-    let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
+    let mut out = copy_without(point.bytes(), &[START]);
     write_fixed64(&mut out, START, start);
     PointOutcome::Changed(out)
 }

@@ -1,21 +1,22 @@
 //! Converts delta metrics to cumulative ones.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 
+use hashbrown::HashMap;
 use prost::{DecodeError, Message};
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::point::{ParsedPoint, TIME, copy_without};
 use super::point_value::PointValue;
 use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
 use super::{
-    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, PointOutcome, TOO_MANY_SERIES,
-    UndoableState, charge_series, convert, series_bytes,
+    CUMULATIVE, Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState,
+    charge_series, convert, series_bytes,
 };
 use crate::StateCharge;
-use crate::field::{Fields, write_fixed64};
+use crate::field::write_fixed64;
 use crate::latest::Identity;
-use crate::metric::{DataPoint, Metric, MetricKind};
+use crate::metric::{Metric, MetricKind};
 
 /// Number of recent points per series that are checked for duplicates.
 const KNOWN: usize = 8;
@@ -60,11 +61,15 @@ struct SeriesTotal {
 
 /// The deltas that a request added, to be undone if it is refused.
 #[derive(Debug, Default)]
-pub struct AppliedDeltas(Vec<AppliedDelta>);
+pub struct AppliedDeltas {
+    deltas: Vec<AppliedDelta>,
+    /// The concatenated keys of their series.
+    keys: Vec<u8>,
+}
 
 #[derive(Debug)]
 struct AppliedDelta {
-    series: Identity,
+    key: Range<usize>,
     amount: PointValue,
     hash: u64,
     /// The `sent` time before and after this point.
@@ -86,8 +91,8 @@ impl UndoableState for RunningTotals {
 
     /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
     fn take_back(&mut self, applied: AppliedDeltas) {
-        for part in applied.0 {
-            if let Some(series) = self.series.get_mut(&part.series) {
+        for part in applied.deltas {
+            if let Some(series) = self.series.get_mut(&applied.keys[part.key.clone()]) {
                 series.refuse(part);
             }
         }
@@ -209,39 +214,45 @@ impl RunningTotals {
 
     fn point(
         &mut self,
-        point: DataPoint<'_>,
-        series: Vec<u8>,
+        point: ParsedPoint<'_>,
+        key: &[u8],
         (series_max, now): (usize, u64),
         applied: &mut AppliedDeltas,
     ) -> PointOutcome {
-        let amount = PointValue::read(point).filter(|amount| !amount.is_nan());
-        let Some(amount) = amount.filter(|_| point.flags() & NO_VALUE == 0) else {
-            let known = self.series.get_mut(series.as_slice());
+        let amount = PointValue::read(point.encoded).filter(|amount| !amount.is_nan());
+        let Some(amount) = amount.filter(|_| point.has_value) else {
+            let known = self.series.get_mut(key);
             let total = known.and_then(|known| known.repeat_sum(point, now));
             return total.map_or(PointOutcome::Dropped("no_value"), PointOutcome::Changed);
         };
-        let charged = self.series.get(series.as_slice()).map(|known| known.bytes);
-        if charged.is_none() && self.series.len() >= series_max {
+
+        let is_full = self.series.len() >= series_max;
+        let existing = self.series.get_mut(key);
+        let is_new = existing.is_none();
+        if is_new && is_full {
             return PointOutcome::Dropped(TOO_MANY_SERIES);
         }
-        let needed = series_bytes::<SeriesTotal>(&series, &amount);
+        let charged = existing.as_ref().map(|series| series.bytes);
+        let needed = series_bytes::<SeriesTotal>(key, &amount) + KNOWN * size_of::<u64>();
         let Some(bytes) = charge_series(&mut self.charge, charged, needed) else {
             return PointOutcome::Dropped(TOO_MANY_SERIES);
         };
-        let id: Identity = series.into();
-        let (series, is_new) = match self.series.entry(id.clone()) {
-            Entry::Vacant(place) => (
-                place.insert(Box::new(SeriesTotal::new(point, &amount))),
-                true,
-            ),
-            Entry::Occupied(place) => (place.into_mut(), false),
+
+        let series = match existing {
+            Some(series) => series,
+            None => self
+                .series
+                .entry(key.into())
+                .or_insert(Box::new(SeriesTotal::new(point, &amount))),
         };
-        (series.seen, series.bytes) = (now, bytes);
+        series.seen = now;
+        series.bytes = bytes;
         series.ring_key = self.ring_key;
-        let hash = hash(point);
-        if is_interval(point) && series.known.contains(&hash) {
+
+        let hash = xxh3_64(point.encoded.bytes());
+        if point.is_interval() && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
-            return if point.time_unix_nano() == series.latest {
+            return if point.time == series.latest {
                 PointOutcome::Changed(series.write(point, series.sent))
             } else {
                 PointOutcome::Dropped("repeated")
@@ -255,15 +266,20 @@ impl RunningTotals {
         }
         let before = series.sent;
         let outcome = series.send(point, hash, now);
-        applied.0.push(AppliedDelta {
-            series: id,
+        let key_start = applied.keys.len();
+        applied.keys.extend_from_slice(key);
+        applied.deltas.push(AppliedDelta {
+            key: key_start..applied.keys.len(),
             amount,
             hash,
             sent: (before, series.sent),
         });
         if before == 0
             && let Some(name) = self.zero_attribute
-            && point.attributes().any(|attribute| attribute.key == name)
+            && point
+                .encoded
+                .attributes()
+                .any(|attribute| attribute.key == name)
             && let Some(zero) = series.write_zero(point)
         {
             return PointOutcome::AfterZero(zero, series.write(point, series.sent));
@@ -273,37 +289,25 @@ impl RunningTotals {
     }
 }
 
-/// Whether a point covers an interval, which makes it unique. Instant points, such as log line
-/// counts, can legitimately be identical.
-fn is_interval(point: DataPoint<'_>) -> bool {
-    (1..point.time_unix_nano()).contains(&point.start_time_unix_nano())
-}
-
-fn hash(point: DataPoint<'_>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    point.bytes().hash(&mut hasher);
-    hasher.finish()
-}
-
 impl SeriesTotal {
-    fn new(point: DataPoint<'_>, amount: &PointValue) -> Self {
+    fn new(point: ParsedPoint<'_>, amount: &PointValue) -> Self {
         Self {
             ring_key: None,
-            start: point.start_time_unix_nano(),
+            start: point.start,
             total: amount.clone(),
             refused: None,
             retries: 0,
             latest: 0,
             sent: 0,
-            known: Vec::new(),
+            known: Vec::with_capacity(KNOWN),
             seen: 0,
             bytes: 0,
         }
     }
 
     /// Whether a point is in order, or can be the retry of a refused one.
-    fn admit(&mut self, point: DataPoint<'_>) -> bool {
-        if point.start_time_unix_nano() >= self.start && point.time_unix_nano() > self.latest {
+    fn admit(&mut self, point: ParsedPoint<'_>) -> bool {
+        if point.start >= self.start && point.time > self.latest {
             return true;
         }
         let is_retry = self.retries > 0;
@@ -312,14 +316,14 @@ impl SeriesTotal {
     }
 
     /// Adds a point. Returns false if its buckets do not match the total.
-    fn add(&mut self, point: DataPoint<'_>, amount: &PointValue) -> bool {
+    fn add(&mut self, point: ParsedPoint<'_>, amount: &PointValue) -> bool {
         let Some(more) = self.without_refused(amount) else {
             return true;
         };
         match self.total.with(&more) {
             Some(total) => self.total = total,
             // Newer points with different buckets reset the series.
-            None if point.time_unix_nano() > self.latest => {
+            None if point.time > self.latest => {
                 *self = Self {
                     ring_key: self.ring_key,
                     sent: self.sent,
@@ -334,12 +338,12 @@ impl SeriesTotal {
     }
 
     /// Returns the total that replaces an added point.
-    fn send(&mut self, point: DataPoint<'_>, hash: u64, now: u64) -> PointOutcome {
+    fn send(&mut self, point: ParsedPoint<'_>, hash: u64, now: u64) -> PointOutcome {
         if self.known.len() == KNOWN {
             self.known.remove(0);
         }
         self.known.push(hash);
-        let time = point.time_unix_nano();
+        let time = point.time;
         self.latest = self.latest.max(time);
         if time > self.sent || self.sent == 0 {
             self.sent = time;
@@ -356,16 +360,14 @@ impl SeriesTotal {
     }
 
     /// Returns the unchanged total for a sum's point that has no value, as the Collector does.
-    fn repeat_sum(&mut self, point: DataPoint<'_>, now: u64) -> Option<Vec<u8>> {
+    fn repeat_sum(&mut self, point: ParsedPoint<'_>, now: u64) -> Option<Vec<u8>> {
         const FLAGS: u32 = 8;
-        let time = point.time_unix_nano();
-        if point.kind() != MetricKind::Sum || time <= self.sent {
+        let time = point.time;
+        if point.encoded.kind() != MetricKind::Sum || time <= self.sent {
             return None;
         }
         (self.sent, self.seen) = (time, now);
-        let total = self.write(point, time);
-        let rest = Fields::new(&total).filter(|field| field.number != FLAGS);
-        Some(rest.flat_map(|field| field.raw).copied().collect())
+        Some(copy_without(&self.write(point, time), &[FLAGS]))
     }
 
     /// Returns the part of a delta that is not already in the total.
@@ -396,8 +398,8 @@ impl SeriesTotal {
     }
 
     /// Encodes the zero that precedes the first point.
-    fn write_zero(&self, point: DataPoint<'_>) -> Option<Vec<u8>> {
-        let time = point.time_unix_nano().checked_sub(STEP)?;
+    fn write_zero(&self, point: ParsedPoint<'_>) -> Option<Vec<u8>> {
+        let time = point.time.checked_sub(STEP)?;
         let zero = Self {
             start: self.start.min(time),
             ..Self::new(point, &self.total.since(&self.total).ok()?)
@@ -406,14 +408,12 @@ impl SeriesTotal {
     }
 
     /// Encodes `point` with the total as its value.
-    fn write(&self, point: DataPoint<'_>, time: u64) -> Vec<u8> {
-        const TIME: u32 = 3;
-        let total = self.total.write(point, self.start);
-        if time == point.time_unix_nano() {
+    fn write(&self, point: ParsedPoint<'_>, time: u64) -> Vec<u8> {
+        let total = self.total.write(point.encoded, self.start);
+        if time == point.time {
             return total;
         }
-        let rest = Fields::new(&total).filter(|field| field.number != TIME);
-        let mut out: Vec<u8> = rest.flat_map(|field| field.raw).copied().collect();
+        let mut out = copy_without(&total, &[TIME]);
         write_fixed64(&mut out, TIME, time);
         out
     }
