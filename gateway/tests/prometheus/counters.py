@@ -112,11 +112,10 @@ def spans_request(number: int, kind: int) -> Request:
         "kind": kind,
         "spanId": f"{kind:016x}",
         "parentSpanId": f"{kind + 1:016x}",
+        "startTimeUnixNano": now - 1000,
         "endTimeUnixNano": now,
     }
-    spans = [
-        {**span, "traceId": f"{number + 1:016x}{n:016x}", "startTimeUnixNano": now - 1000 - n} for n in range(TRACES)
-    ]
+    spans = [{**span, "traceId": f"{number + 1:016x}{n:016x}"} for n in range(TRACES)]
     resources = [{"resource": resource("shop" if kind == CLIENT else "stock"), "scopeSpans": [{"spans": spans}]}]
     return "/v1/traces", HEADERS, json.dumps({"resourceSpans": resources}).encode()
 

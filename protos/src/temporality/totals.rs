@@ -35,6 +35,8 @@ pub struct RunningTotals {
     ring_key: Option<u64>,
     /// The attribute of the series that start with a zero.
     zero_attribute: Option<&'static str>,
+    /// See [`RunningTotals::set_source_hash`].
+    source_hash: u64,
 }
 
 #[derive(Debug)]
@@ -189,6 +191,12 @@ impl RunningTotals {
         self.zero_attribute = attribute;
     }
 
+    /// Identifies the data from which the following requests were derived, or is 0. Identical deltas
+    /// are a retry only if their sources are identical too.
+    pub fn set_source_hash(&mut self, hash: u64) {
+        self.source_hash = hash;
+    }
+
     /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
     /// are in Unix nanoseconds. The body must have passed [`check`](crate::check()).
     pub fn convert(
@@ -249,7 +257,7 @@ impl RunningTotals {
         series.bytes = bytes;
         series.ring_key = self.ring_key;
 
-        let hash = xxh3_64(point.encoded.bytes());
+        let hash = xxh3_64(point.encoded.bytes()) ^ self.source_hash;
         if point.is_interval() && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
             return if point.time == series.latest {

@@ -100,6 +100,9 @@ pub struct BatchContext {
     /// Whether these are profiles with client-supplied timestamps. Identical bytes are then a retry
     /// of the same profiles.
     pub is_dated: bool,
+    /// A hash of the request from which a connector derived these metrics, or 0. It distinguishes
+    /// equal deltas from a retry. It is not stored in the WAL.
+    pub source_hash: u64,
     /// Set by sources that shard their data over a cluster. It is not stored in the WAL.
     pub takeover: SeriesTakeover,
     /// Why the batch is on this node of a cluster. It is not stored in the WAL.

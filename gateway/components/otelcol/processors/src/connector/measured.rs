@@ -16,6 +16,7 @@ use ottl::{ContextLevel, StatementError};
 use protos::Signal;
 use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, uuid::uuid};
 use syntax::{Value, value::Number};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::derived::forward;
 
@@ -120,7 +121,7 @@ impl<A: MeasuredArguments> Consumer for Component<A> {
 }
 
 impl<A: MeasuredArguments> Component<A> {
-    async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+    async fn accept(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
         let signal = otlp.signal();
         let place = signal as usize;
@@ -129,6 +130,8 @@ impl<A: MeasuredArguments> Component<A> {
         }
         let body = otlp.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        batch.context.source_hash ^= xxh3_64(&body);
+
         let (settings, failures) = (self.settings.clone(), self.failures.clone());
         let (component, client) = (self.ctx.id().clone(), client(&batch.context));
         let mut memory = self.ctx.working_memory(&batch);

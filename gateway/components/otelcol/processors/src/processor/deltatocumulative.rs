@@ -158,11 +158,13 @@ impl Component {
         // A connector's series are per node, so they begin again at every restart and scale-out.
         let is_per_node = ring_key.is_none() && self.ctx.services().cluster().is_clustered();
         let requires_order = self.requires_order;
+        let source_hash = batch.context.source_hash;
         let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
             let mut series = lock(&totals);
             limit.begin(series.charge());
             series.set_ring_key(ring_key);
+            series.set_source_hash(source_hash);
             series.require_order(requires_order);
             series.start_with_zero(is_per_node.then_some(connectors::INSTANCE));
             let (converted, applied) = series.convert(&body, series_max, clock::nanoseconds());
