@@ -115,11 +115,16 @@ impl SpanAggregator for SpanMetrics {
         let since = is_delta.then_some(self.flushed);
         let interval = FlushInterval { since, now };
         self.flushed = now;
-        let resources = self.resources.values_mut();
-        let resource_metrics = resources.map(|it| it.metrics(&self.settings, interval));
-        let request = ExportMetricsServiceRequest {
-            resource_metrics: resource_metrics.collect(),
-        };
+
+        // Decoded metrics are several times larger, so only one resource is decoded at a time.
+        let mut body = Vec::new();
+        for resource in self.resources.values_mut() {
+            let request = ExportMetricsServiceRequest {
+                resource_metrics: vec![resource.metrics(&self.settings, interval)],
+            };
+            body.extend(request.encode_to_vec());
+        }
+
         if is_delta {
             self.resources.clear()
         } else {
@@ -140,7 +145,7 @@ impl SpanAggregator for SpanMetrics {
                 .map(ResourceState::memory_size)
                 .sum(),
         );
-        request.encode_to_vec()
+        body
     }
 }
 

@@ -1,7 +1,5 @@
 //! The W3C `tracestate` header, whose `ot` member holds a span's sampling state.
 
-use std::fmt::Write;
-
 use super::threshold::{Randomness, RejectionThreshold};
 
 /// The field number of a span's trace state.
@@ -10,6 +8,9 @@ pub(super) const TRACE_STATE: u32 = 3;
 /// Maximum size of a trace state and of its `ot` member.
 const LENGTH_MAX: usize = 1024;
 const MEMBER_MAX: usize = 256;
+
+/// Enough for a threshold and a randomness value.
+const USUAL_LENGTH: usize = 40;
 
 /// The Collector treats a trace state with this many members as invalid.
 const MEMBERS_MAX: usize = 32;
@@ -98,27 +99,26 @@ impl<'a> TraceState<'a> {
 
     /// Formats the trace state.
     pub(super) fn text(&self) -> String {
-        let mut own = String::new();
-        let mut add = |name: &str, value: &str| {
-            let comma = if own.is_empty() { "" } else { ";" };
-            // Writing to a string cannot fail.
-            let _ = write!(own, "{comma}{name}:{value}");
+        let mut text = String::with_capacity(USUAL_LENGTH);
+        let mut add_field = |name: &str, value: &str| {
+            let prefix = if text.is_empty() { "ot=" } else { ";" };
+            text.extend([prefix, name, ":", value]);
         };
         if let Some(randomness) = self.randomness {
-            add("rv", &randomness.text());
+            add_field("rv", &randomness.text());
         }
         if let Some(threshold) = self.threshold {
-            add("th", &threshold.text());
+            add_field("th", &threshold.text());
         }
-        self.fields
-            .iter()
-            .for_each(|(name, value)| add(name, value));
-        let own = (!own.is_empty()).then_some((MEMBER, own.as_str()));
-        let members = own.into_iter().chain(self.members.iter().copied());
-        let members: Vec<String> = members
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        members.join(",")
+        for &(name, value) in &self.fields {
+            add_field(name, value);
+        }
+
+        for &(name, value) in &self.members {
+            let separator = if text.is_empty() { "" } else { "," };
+            text.extend([separator, name, "=", value]);
+        }
+        text
     }
 }
 

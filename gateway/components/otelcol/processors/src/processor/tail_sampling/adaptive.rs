@@ -135,7 +135,7 @@ impl AdaptiveSampler {
     /// number of traces in that step.
     pub(super) fn plan_step(
         &mut self,
-        traces: &mut [&mut (TraceId, PendingTrace)],
+        traces: &mut [&mut (TraceId, Box<PendingTrace>)],
         policies: &SamplingPolicies,
     ) -> usize {
         let Some((_, first)) = traces.first() else {
@@ -167,7 +167,7 @@ impl AdaptiveSampler {
         let outdated_rates = self.measure_outdated(step, &candidates);
         for (index, policy) in candidates {
             let trace = &mut step[index].1;
-            let hash = trace.summary.lead.keys[policy].hash;
+            let hash = trace.summary.lead().keys[policy].hash;
             let controller = &self.controllers[policy];
             let probability = if self.is_outdated(trace) {
                 controller.uncorrected_probability(hash, outdated_rates[&hash])
@@ -175,7 +175,7 @@ impl AdaptiveSampler {
                 controller.probability(hash)
             };
 
-            let lead = &mut trace.summary.lead;
+            let lead = trace.summary.lead_mut();
             lead.keys[policy].threshold = Some(lead.threshold_keeping(probability));
         }
         length
@@ -209,7 +209,7 @@ impl AdaptiveSampler {
     /// Returns the spans per second of each key among the outdated traces of a step.
     fn measure_outdated(
         &self,
-        step: &[&mut (TraceId, PendingTrace)],
+        step: &[&mut (TraceId, Box<PendingTrace>)],
         candidates: &[(usize, usize)],
     ) -> HashMap<u64, f64> {
         let outdated = step.partition_point(|entry| self.is_outdated(&entry.1));
@@ -219,7 +219,7 @@ impl AdaptiveSampler {
         let mut rates: HashMap<u64, f64> = HashMap::new();
         for &(index, policy) in candidates.iter().take_while(|(index, _)| *index < outdated) {
             let summary = &step[index].1.summary;
-            *rates.entry(summary.lead.keys[policy].hash).or_default() +=
+            *rates.entry(summary.lead().keys[policy].hash).or_default() +=
                 f64::from(summary.spans) * self.nodes / seconds;
         }
         rates
@@ -230,7 +230,7 @@ impl AdaptiveSampler {
             return;
         }
 
-        let key = &mut trace.summary.lead.keys[policy];
+        let key = &mut trace.summary.lead_mut().keys[policy];
         let hash =
             self.controllers[policy].count_trace(key, f64::from(trace.summary.spans) * self.nodes);
         self.overflow_traces += u64::from(hash != key.hash);
@@ -249,7 +249,7 @@ impl AdaptiveSampler {
             return None;
         }
 
-        let lead = &trace.summary.lead;
+        let lead = trace.summary.lead();
         let mut late_key = None;
         for (controller, key) in self.controllers.iter_mut().zip(&lead.keys) {
             match key.threshold {

@@ -13,7 +13,7 @@ use super::{
 
 /// Sets the outcome and threshold of each trace, and returns the decisions that are new.
 pub(super) fn decide_traces(
-    due: &mut [(TraceId, PendingTrace)],
+    due: &mut [(TraceId, Box<PendingTrace>)],
     policies: &mut SamplingPolicies,
     adaptive: Option<&mut AdaptiveSampler>,
     now: Instant,
@@ -69,7 +69,7 @@ fn apply_policies(
         }
         SamplingVerdict::Dropped(index) => (SpanOutcome::Dropped(index), by_policy(index)),
         SamplingVerdict::NotSampled => {
-            let keys = &trace.summary.lead.keys;
+            let keys = &trace.summary.lead().keys;
             let is_thinned = keys.iter().any(|key| key.threshold.is_some());
             let reason = if is_thinned {
                 DecisionReason::OverBudget

@@ -1,8 +1,9 @@
 //! The span that represents a trace in probability sampling: its root span, or else its earliest.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use engine::trace_tracker::TraceId;
+use hashbrown::HashMap;
 use ottl::{ClientInfo, SpanEvaluator};
 use protos::{Resource, Scope, Span};
 
@@ -108,7 +109,7 @@ impl<'a> LeadCandidates<'a> {
     /// Stores the values of the lead spans in their traces.
     pub(super) fn read_spans(
         self,
-        traces: &mut HashMap<TraceId, PendingTrace>,
+        traces: &mut HashMap<TraceId, Box<PendingTrace>>,
         policies: &[Arc<AdaptivePolicy>],
     ) {
         let client = ClientInfo::default();
@@ -118,11 +119,9 @@ impl<'a> LeadCandidates<'a> {
             let mut evaluator = SpanEvaluator::new(&client, resource, scope);
             for (_, id, span) in scope_spans {
                 if let Some(trace) = traces.get_mut(id) {
-                    trace.summary.lead.candidate = None;
-                    trace
-                        .summary
-                        .lead
-                        .read_values(*span, policies, &mut evaluator);
+                    let lead = trace.summary.lead_mut();
+                    lead.candidate = None;
+                    lead.read_values(*span, policies, &mut evaluator);
                 }
             }
         }

@@ -5,6 +5,8 @@
 
 mod thresholds;
 
+use std::sync::LazyLock;
+
 use std::time::Duration;
 
 use engine::trace_tracker::TraceId;
@@ -26,11 +28,23 @@ pub(super) struct TraceSummary {
     pub(super) ended: u64,
     /// The conditions that any span meets.
     pub(super) answers: ConditionBits,
-    /// Empty unless probabilities are recorded.
-    pub(super) lead: LeadSpan,
+    /// `None` unless probabilities are recorded.
+    pub(super) lead: Option<Box<LeadSpan>>,
 }
 
 impl TraceSummary {
+    pub(super) fn lead(&self) -> &LeadSpan {
+        static EMPTY: LazyLock<LeadSpan> = LazyLock::new(LeadSpan::default);
+        match &self.lead {
+            Some(lead) => lead,
+            None => &EMPTY,
+        }
+    }
+
+    pub(super) fn lead_mut(&mut self) -> &mut LeadSpan {
+        self.lead.get_or_insert_default()
+    }
+
     fn milliseconds(&self) -> i64 {
         let nanoseconds = self.ended.saturating_sub(self.began);
         i64::try_from(nanoseconds / 1_000_000).unwrap_or(i64::MAX)
@@ -146,7 +160,7 @@ impl SamplingPolicy {
             }
             Self::Consistent(_) | Self::Adaptive(_) => self
                 .threshold(summary)
-                .is_some_and(|threshold| summary.lead.passes(id, threshold)),
+                .is_some_and(|threshold| summary.lead().passes(id, threshold)),
             Self::Probabilistic { salted, threshold } => fnv1a(*salted, id) <= *threshold,
             Self::Spans(bucket) => bucket.try_acquire(summary.spans.into(), now),
             Self::Bytes(bucket) => bucket.try_acquire(summary.bytes, now),

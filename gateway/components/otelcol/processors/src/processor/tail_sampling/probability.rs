@@ -1,8 +1,7 @@
 //! Records sampling probabilities in the `tracestate` of forwarded spans.
 
-use std::collections::HashMap;
-
 use engine::trace_tracker::{TraceId, trace_id};
+use hashbrown::HashMap;
 use protos::{Signal, Span, edit::edit};
 
 use crate::processor::{

@@ -1,6 +1,8 @@
 //! A bounded cache of recently used keys.
 
-use std::{collections::HashMap, hash::Hash};
+use std::hash::Hash;
+
+use hashbrown::HashMap;
 
 /// An approximate LRU cache with two generations. It keeps between `size` and twice `size` entries,
 /// and evicts the older generation at once, so it needs no linked list.

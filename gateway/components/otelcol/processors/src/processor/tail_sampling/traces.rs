@@ -10,13 +10,14 @@
 //! left can be acknowledged.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashSet, VecDeque},
     num::NonZeroU64,
     ops::Range,
     time::Duration,
 };
 
 use engine::trace_tracker::{TraceId, trace_id};
+use hashbrown::HashMap;
 use protos::Span;
 use tokio::time::Instant;
 
@@ -32,6 +33,9 @@ use super::{
 
 /// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
 const HEADER_BYTES: usize = 3;
+
+/// The number of traces that are decided together, which bounds the memory of their decisions.
+pub(super) const ROUND_TRACES: usize = 16_384;
 
 /// The settings for tracking and deciding traces.
 #[derive(Clone, Debug)]
@@ -80,7 +84,7 @@ pub(super) struct PendingTrace {
     /// When its first span arrived, since the Unix epoch.
     pub(super) arrival: Duration,
     /// The second in which the trace is due.
-    due: u64,
+    due: u32,
     /// The sequence number of the last scope in which it had a span.
     scope: u32,
     /// The numbers of the records that contain its spans, with the span counts.
@@ -163,9 +167,10 @@ pub(super) struct TraceTable {
     rules: DecisionSettings,
     /// The time from which `due` counts seconds.
     began: Instant,
-    open: HashMap<TraceId, PendingTrace>,
+    /// Boxed, so that empty slots and the copy of a growing table are small.
+    open: HashMap<TraceId, Box<PendingTrace>>,
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
-    due: BTreeMap<u64, Vec<TraceId>>,
+    due: BTreeMap<u32, Vec<TraceId>>,
     sampled: RecentCache<TraceId, TraceDecision>,
     not_sampled: RecentCache<TraceId, (DecisionReason, Option<NonZeroU64>)>,
     /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
@@ -275,7 +280,7 @@ impl TraceTable {
                             if let Some(candidates) = &mut candidates
                                 && trace.end.is_none()
                             {
-                                candidates.offer_span(&mut trace.summary.lead, id, span, start);
+                                candidates.offer_span(trace.summary.lead_mut(), id, span, start);
                             }
                             last_added = Some(id);
                         }
@@ -296,9 +301,9 @@ impl TraceTable {
 
     /// Returns the second in which new traces are due. One that was handed off never overtakes older
     /// ones, which wait again after a restart, because rates are measured in order of arrival.
-    fn schedule_decision(&self, arrival: SpanArrival, elapsed: Duration) -> u64 {
+    fn schedule_decision(&self, arrival: SpanArrival, elapsed: Duration) -> u32 {
         let earliest = second_after(elapsed + arrival.remaining_wait(self.rules.wait));
-        for (second, ids) in self.due.range(earliest + 1..).rev() {
+        for (second, ids) in self.due.range(earliest.saturating_add(1)..).rev() {
             let first = ids.iter().find_map(|id| self.open.get(id));
             if first.is_some_and(|trace| trace.arrival < arrival.time) {
                 return *second;
@@ -338,14 +343,19 @@ impl TraceTable {
         wrappers: usize,
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
-        (seconds, arrival, due_second): (Duration, SpanArrival, u64),
+        (seconds, arrival, due_second): (Duration, SpanArrival, u32),
     ) -> &mut PendingTrace {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
             let at = if decision.is_some() { 0 } else { due_second };
             due.entry(at).or_default().push(id);
-            PendingTrace::new(&rules.conditions, decision, arrival.time, at)
+            Box::new(PendingTrace::new(
+                &rules.conditions,
+                decision,
+                arrival.time,
+                at,
+            ))
         });
         if trace.scope != self.scopes {
             trace.scope = self.scopes;
@@ -379,16 +389,34 @@ impl TraceTable {
         trace
     }
 
-    /// Removes and returns the traces that are due.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<(TraceId, PendingTrace)> {
+    /// Removes and returns the due traces, oldest first. At [`ROUND_TRACES`], more may remain.
+    pub(super) fn due(&mut self, now: Instant) -> Vec<(TraceId, Box<PendingTrace>)> {
         let second = now.saturating_duration_since(self.began).as_secs();
-        let later = self.due.split_off(&(second + 1));
         let mut traces = Vec::new();
-        for (at, ids) in std::mem::replace(&mut self.due, later) {
-            for id in ids {
-                if self.open.get(&id).is_some_and(|trace| trace.due == at) {
+        while traces.len() < ROUND_TRACES
+            && let Some(mut oldest) = self.due.first_entry()
+            && u64::from(*oldest.key()) <= second
+        {
+            let due_second = *oldest.key();
+            let ids = oldest.get_mut();
+            // A journal page implies that all late spans read so far are forwarded with it.
+            let count = if due_second == 0 {
+                ids.len()
+            } else {
+                ids.len().min(ROUND_TRACES - traces.len())
+            };
+
+            for id in ids.drain(..count) {
+                if self
+                    .open
+                    .get(&id)
+                    .is_some_and(|trace| trace.due == due_second)
+                {
                     traces.extend(self.open.remove_entry(&id));
                 }
+            }
+            if ids.is_empty() {
+                oldest.remove();
             }
         }
         traces
@@ -422,13 +450,14 @@ impl TraceTable {
     pub(super) fn leaving(
         &mut self,
         leaves: impl Fn(&TraceId) -> bool,
-    ) -> Vec<(TraceId, PendingTrace)> {
-        let leaving = |id: &TraceId, trace: &mut PendingTrace| trace.end.is_none() && leaves(id);
+    ) -> Vec<(TraceId, Box<PendingTrace>)> {
+        let leaving =
+            |id: &TraceId, trace: &mut Box<PendingTrace>| trace.end.is_none() && leaves(id);
         self.open.extract_if(leaving).collect()
     }
 
     /// Reinserts a removed trace with its original due time.
-    pub(super) fn put_back(&mut self, id: TraceId, trace: PendingTrace) {
+    pub(super) fn put_back(&mut self, id: TraceId, trace: Box<PendingTrace>) {
         self.due.entry(trace.due).or_default().push(id);
         self.open.insert(id, trace);
     }
@@ -449,7 +478,7 @@ impl TraceTable {
             let passed = now.saturating_duration_since(self.began);
             return Some(TraceStatus::Waits {
                 spans: trace.summary.spans,
-                left: Duration::from_secs(trace.due).saturating_sub(passed),
+                left: Duration::from_secs(trace.due.into()).saturating_sub(passed),
             });
         }
         let sampled = self
@@ -505,7 +534,7 @@ impl PendingTrace {
         conditions: &PolicyConditions,
         sampled: Option<TraceDecision>,
         arrival: Duration,
-        due: u64,
+        due: u32,
     ) -> Self {
         let summary = TraceSummary {
             answers: conditions.none(),
@@ -521,7 +550,7 @@ impl PendingTrace {
             arrival,
             due,
             scope: 0,
-            pieces: Vec::new(),
+            pieces: Vec::with_capacity(1),
         }
     }
 
@@ -557,8 +586,9 @@ impl PendingRecord {
 }
 
 /// Rounds up to whole seconds.
-fn second_after(moment: Duration) -> u64 {
-    moment.as_secs() + u64::from(moment.subsec_nanos() > 0)
+fn second_after(moment: Duration) -> u32 {
+    let seconds = moment.as_secs() + u64::from(moment.subsec_nanos() > 0);
+    u32::try_from(seconds).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

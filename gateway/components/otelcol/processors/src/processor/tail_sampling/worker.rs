@@ -4,7 +4,7 @@
 mod budget;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -21,6 +21,7 @@ use engine::{
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
+use hashbrown::{HashMap, HashSet};
 use otelcol_shared::sharding::Sharing;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
@@ -40,8 +41,8 @@ use super::{
     policies::SamplingPolicies,
     probability::{ThresholdUpdate, write_thresholds},
     traces::{
-        DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, SpanOutcome,
-        TraceStatus, TraceTable,
+        DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, ROUND_TRACES,
+        SpanOutcome, TraceStatus, TraceTable,
     },
 };
 use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
@@ -319,13 +320,19 @@ impl SamplingWorker {
 
     /// Decides the due traces and forwards the sampled ones.
     async fn round(&mut self) -> Result<(), WorkerStopped> {
-        let due = self.traces.due(Instant::now());
-        if !due.is_empty() || self.carried_out {
-            let ended = self.decide(due).await;
-            self.journal.trim(self.traces.cursor());
-            self.count();
-            ended?;
+        let now = Instant::now();
+        let mut has_more = true;
+        while has_more {
+            let due = self.traces.due(now);
+            has_more = due.len() >= ROUND_TRACES;
+            if !due.is_empty() || self.carried_out {
+                let result = self.decide(due).await;
+                self.journal.trim(self.traces.cursor());
+                self.count();
+                result?;
+            }
         }
+
         if let Some(budget) = &mut self.budget
             && budget.is_store_due()
         {
@@ -334,7 +341,10 @@ impl SamplingWorker {
         Ok(())
     }
 
-    async fn decide(&mut self, mut due: Vec<(TraceId, PendingTrace)>) -> Result<(), WorkerStopped> {
+    async fn decide(
+        &mut self,
+        mut due: Vec<(TraceId, Box<PendingTrace>)>,
+    ) -> Result<(), WorkerStopped> {
         let decisions = self.evaluate(&mut due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.record(self.read, &decisions).await {
@@ -344,7 +354,7 @@ impl SamplingWorker {
         let sampled = due
             .iter()
             .filter(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
-        let sampled: Vec<_> = sampled.map(|(id, trace)| (*id, 0, trace)).collect();
+        let sampled: Vec<_> = sampled.map(|(id, trace)| (*id, 0, &**trace)).collect();
         self.carried_out = false;
         let failures = self.carry(&sampled, &SpanDestination::On).await?;
         self.carried_out = !sampled.is_empty();
@@ -361,7 +371,7 @@ impl SamplingWorker {
     }
 
     /// Sets each trace's outcome, and returns the new decisions.
-    fn evaluate(&mut self, due: &mut [(TraceId, PendingTrace)]) -> Decisions {
+    fn evaluate(&mut self, due: &mut [(TraceId, Box<PendingTrace>)]) -> Decisions {
         let mut adaptive = self.budget.as_mut().map(TenantBudget::begin_round);
         if let Some(adaptive) = &mut adaptive {
             self.traces.report_late_spans(adaptive);
@@ -556,7 +566,7 @@ impl SamplingWorker {
         };
         let traces: Vec<_> = leaving
             .iter()
-            .map(|(id, trace)| (*id, to(id), trace))
+            .map(|(id, trace)| (*id, to(id), &**trace))
             .collect();
         let destination = SpanDestination::Members(export.clone(), members.clone());
         let failures = self.carry(&traces, &destination).await?;

@@ -12,7 +12,7 @@ use super::{
     super::{
         Arguments,
         arrival::SpanArrival,
-        traces::{PendingTrace, RecoveredDecisions, TraceTable},
+        traces::{RecoveredDecisions, TraceTable},
     },
     *,
 };
@@ -106,9 +106,9 @@ fn summary(
             .is_none()
     );
     let mut due = traces.due(now + Duration::from_secs(60));
-    let (id, PendingTrace { summary, .. }) = due.pop().unwrap();
+    let (id, trace) = due.pop().unwrap();
     assert_eq!((id, due.len()), (ID, 0));
-    (policies, summary)
+    (policies, trace.summary)
 }
 
 fn verdict(blocks: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> SamplingVerdict {

@@ -30,7 +30,7 @@ impl SamplingPolicy {
                 certain(summary.spans >= *least && most.is_none_or(|most| summary.spans <= most))
             }
             Self::Consistent(threshold) => Some(*threshold),
-            Self::Adaptive(index) => summary.lead.keys.get(*index)?.threshold,
+            Self::Adaptive(index) => summary.lead().keys.get(*index)?.threshold,
             Self::Probabilistic { .. } | Self::Spans(_) | Self::Bytes(_) | Self::Composite(_) => {
                 None
             }
@@ -132,9 +132,9 @@ impl SamplingPolicies {
             }
         }
 
-        if !summary.lead.passes(id, lowest) {
+        if !summary.lead().passes(id, lowest) {
             ThresholdUpdate::Remove
-        } else if summary.lead.needs_randomness() {
+        } else if summary.lead().needs_randomness() {
             ThresholdUpdate::RaiseWithRandomness(lowest)
         } else {
             ThresholdUpdate::RaiseTo(lowest)

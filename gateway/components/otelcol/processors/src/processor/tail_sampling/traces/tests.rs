@@ -98,7 +98,7 @@ impl Fixture {
         self.now += Duration::from_secs(seconds);
         let due = self.traces.due(self.now).into_iter();
         let number = |id: TraceId| u64::from_be_bytes(id[8..].try_into().unwrap());
-        let mut due: Vec<_> = due.map(|(id, trace)| (number(id), trace)).collect();
+        let mut due: Vec<_> = due.map(|(id, trace)| (number(id), *trace)).collect();
         due.sort_by_key(|(number, _)| *number);
         due
     }
