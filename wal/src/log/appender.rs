@@ -6,7 +6,8 @@
 //!
 //! A record that is delivered before two more segments fill up never reaches RocksDB. Checkpoints
 //! run on their own thread. The writer waits for one only when it needs the file, which bounds both
-//! disk and memory use.
+//! disk and memory use. A large backlog reaches RocksDB in any case, so its segments are checkpointed
+//! as soon as they are sealed, which frees their memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,13 +30,16 @@ use crate::store::{RocksStore, StoreError};
 /// The capacity of the copy buffer that is retained between frames.
 const STAGING_CAPACITY_MAX: usize = 1 << 20;
 
+/// The most segments in one checkpoint, because the next rotation waits for it.
+const CHECKPOINT_SEGMENTS_MAX: usize = 2;
+
 #[derive(Default)]
 pub(crate) struct SegmentAppender {
     active: Option<SegmentWriter>,
     /// Oldest first.
     sealed: VecDeque<SealedSegment>,
-    /// The running checkpoint, which returns its segment for reuse.
-    checkpoint: Option<JoinHandle<Result<SegmentWriter, StoreError>>>,
+    /// The running checkpoint, which returns its segments for reuse.
+    checkpoint: Option<JoinHandle<Result<Vec<SegmentWriter>, StoreError>>>,
     free: VecDeque<SegmentWriter>,
     /// The number of the newest segment.
     last_segment_number: u64,
@@ -176,12 +180,18 @@ impl SegmentAppender {
                 break next;
             }
             // The previous process ended before this checkpoint finished.
-            self.start_checkpoint(shared, store)?;
+            self.start_checkpoint(shared, store, 1)?;
             self.await_checkpoint()?;
         };
 
-        if self.free.is_empty() {
-            self.start_checkpoint(shared, store)?;
+        if !self.sealed.is_empty() && is_buffering_backlog(shared, store) {
+            self.start_checkpoint(
+                shared,
+                store,
+                self.sealed.len().min(CHECKPOINT_SEGMENTS_MAX),
+            )?;
+        } else if self.free.is_empty() {
+            self.start_checkpoint(shared, store, 1)?;
         }
         Ok(next)
     }
@@ -209,25 +219,24 @@ impl SegmentAppender {
         &mut self,
         shared: &Arc<SharedState>,
         store: &Arc<RocksStore>,
+        count: usize,
     ) -> Result<(), StoreError> {
-        let oldest = self.sealed.pop_front();
-        let oldest =
-            oldest.ok_or_else(|| StoreError::other("no sealed WAL segment is available"))?;
+        let mut segments = Vec::new();
+        for _ in 0..count {
+            let oldest = self
+                .sealed
+                .pop_front()
+                .ok_or_else(|| StoreError::other("no sealed WAL segment is available"))?;
+            segments.push((oldest, self.next_name()));
+        }
 
-        let name = self.next_name();
         let shared = shared.clone();
         let store = store.clone();
         let work = move || {
-            let options = &shared.options;
-            let wal_path = &shared.options.path;
-            let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
-            WalMetrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
-            let free =
-                SegmentWriter::create(wal_path, name, Some(oldest.name), options.segment_bytes());
-            let sync_name =
-                |free| sync_directory(&wal_path.join(segment::DIRECTORY)).map(|()| free);
-            free.and_then(sync_name)
-                .map_err(|error| write_error(wal_path, &error))
+            segments
+                .into_iter()
+                .map(|(sealed, name)| checkpoint_segment(&shared, &store, &sealed, name))
+                .collect::<Result<Vec<_>, _>>()
         };
 
         // The writer sees the error only when it needs the file. Until then it can write cursors,
@@ -248,7 +257,7 @@ impl SegmentAppender {
     pub(crate) fn await_checkpoint(&mut self) -> Result<(), StoreError> {
         if let Some(thread) = self.checkpoint.take() {
             let panicked = |_| StoreError::other("the checkpoint thread panicked");
-            self.free.push_back(thread.join().map_err(panicked)??);
+            self.free.extend(thread.join().map_err(panicked)??);
         }
         Ok(())
     }
@@ -269,6 +278,36 @@ impl SegmentAppender {
         replayed.is_stored = true;
         *self = Self::resume(options, &replayed).unwrap();
     }
+}
+
+/// Whether the pending data exceeds the sealed segments, and much of the recent data belongs to it.
+fn is_buffering_backlog(shared: &SharedState, store: &RocksStore) -> bool {
+    let segment_bytes = shared.options.segment_bytes();
+    let buffered_bytes = store.buffer().bytes();
+    buffered_bytes > segment_bytes * 3 / 4
+        && shared.index().live_bytes() > segment_bytes * (SEGMENTS as u64 - 1)
+}
+
+/// Moves a segment's pending records to RocksDB, and returns its file under a new name.
+fn checkpoint_segment(
+    shared: &SharedState,
+    store: &RocksStore,
+    sealed: &SealedSegment,
+    name: SegmentName,
+) -> Result<SegmentWriter, StoreError> {
+    let options = &shared.options;
+    let bulk_bytes = store.checkpoint(options, Some(sealed.next))?;
+    WalMetrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
+
+    let sync_name = |free| sync_directory(&options.path.join(segment::DIRECTORY)).map(|()| free);
+    SegmentWriter::create(
+        &options.path,
+        name,
+        Some(sealed.name),
+        options.segment_bytes(),
+    )
+    .and_then(sync_name)
+    .map_err(|error| write_error(&options.path, &error))
 }
 
 fn write_error(wal_path: &Path, error: &io::Error) -> StoreError {
