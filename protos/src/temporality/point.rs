@@ -13,7 +13,7 @@ pub(super) const START: u32 = 2;
 pub(super) const TIME: u32 = 3;
 
 /// The "no recorded value" flag.
-const NO_VALUE: u64 = 1;
+pub(super) const NO_VALUE: u64 = 1;
 
 /// Longer attributes are hashed, so that a limit on series also limits the memory of their keys.
 const KEY_ATTRIBUTES_BYTES_MAX: usize = 256;

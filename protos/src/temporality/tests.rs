@@ -385,7 +385,7 @@ fn sum_without_a_value_repeats_the_total() {
     let empty = request(Data::Sum(Sum {
         data_points: vec![NumberDataPoint {
             time_unix_nano: 3,
-            flags: NO_VALUE,
+            flags: point::NO_VALUE as u32,
             ..NumberDataPoint::default()
         }],
         aggregation_temporality: DELTA,

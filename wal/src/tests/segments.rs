@@ -121,6 +121,27 @@ async fn promptly_delivered_records_never_reach_rocksdb() {
 }
 
 #[tokio::test]
+async fn large_backlog_is_not_kept_in_the_write_buffer() {
+    let directory = folder();
+    let mut options = options(directory.path());
+    options.bulk_bytes_min = 100_000;
+    let wal = Wal::open(options).unwrap();
+    let backlog = queue(&wal, "a");
+    for record in 0..105 {
+        fill(&wal, &[&backlog], record..record + 1, 100_000).await;
+    }
+
+    // The active segment, and one whose checkpoint may still be running.
+    let stats = wal.stats();
+    assert!(stats.memtable_bytes < SEGMENTS_BYTES / 2, "{stats:?}");
+    wal.close();
+
+    let wal = open(directory.path());
+    assert!(!wal.recovery().is_damaged(), "{:?}", wal.recovery());
+    assert_eq!(drain(&queue(&wal, "a")).await, (0..105).collect::<Vec<_>>());
+}
+
+#[tokio::test]
 async fn lagging_reader_gets_each_record_once_during_checkpoints() {
     for bulk_bytes_min in [100_000, u64::MAX] {
         let folder = folder();

@@ -5,9 +5,7 @@
 
 mod thresholds;
 
-use std::sync::LazyLock;
-
-use std::time::Duration;
+use std::{sync::LazyLock, time::Duration};
 
 use engine::trace_tracker::TraceId;
 use tokio::time::Instant;

@@ -1,12 +1,12 @@
 //! Runs one tenant's encoded spans through the samplers of a cluster, in simulated time.
 
 use std::{
-    collections::HashMap,
     ops::Range,
     time::{Duration, UNIX_EPOCH},
 };
 
 use engine::{batch::RequestMetadata, trace_tracker::TraceId};
+use hashbrown::HashMap;
 use prost::Message;
 use protos::{
     StateCharge,
@@ -170,17 +170,22 @@ impl Simulation {
             node.sampler.set_context(context);
             node.traces.report_late_spans(&mut node.sampler);
 
-            let mut due = node.traces.due(self.now);
-            for (id, decision) in decide_traces(
-                &mut due,
-                &mut self.policies,
-                Some(&mut node.sampler),
-                self.now,
-            ) {
-                node.traces.remember(id, decision);
+            loop {
+                let mut due = node.traces.due(self.now);
+                if due.is_empty() {
+                    break;
+                }
+                for (id, decision) in decide_traces(
+                    &mut due,
+                    &mut self.policies,
+                    Some(&mut node.sampler),
+                    self.now,
+                ) {
+                    node.traces.remember(id, decision);
+                }
+                due.retain(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
+                sampled.extend(due.iter().map(|(id, trace)| (*id, trace.threshold)));
             }
-            due.retain(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
-            sampled.extend(due.iter().map(|(id, trace)| (*id, trace.threshold)));
         }
         self.collect_results(&sampled);
     }

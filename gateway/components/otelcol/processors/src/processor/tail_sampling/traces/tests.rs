@@ -319,3 +319,13 @@ fn handed_off_trace_keeps_its_decision_time_but_overtakes_no_older_trace() {
     let due_counts = [10, 19, 1].map(|seconds| fixture.due(seconds).len());
     assert_eq!(due_counts, [1, 0, 2]);
 }
+
+#[test]
+fn burst_is_decided_in_bounded_rounds() {
+    let mut fixture = Fixture::new(RULES);
+    let numbers: Vec<u64> = (1..=ROUND_TRACES as u64 + 5).collect();
+    fixture.ingest(&numbers);
+
+    assert_eq!(fixture.numbers(30), numbers[..ROUND_TRACES]);
+    assert_eq!(fixture.numbers(0), numbers[ROUND_TRACES..]);
+}
