@@ -19,7 +19,7 @@ use crate::{Aggregation, RuleId};
 /// histogram. It is stored and determines the owner, so it must not change.
 pub type GroupKey = u64;
 
-const HEADER_BYTES: usize = 35;
+const HEADER_BYTES: usize = 43;
 
 /// The tag and length of the header, which is field 15 of a series.
 const HEADER_PREFIX: [u8; 2] = [0x7a, HEADER_BYTES as u8];
@@ -53,6 +53,8 @@ pub(crate) struct EntryHeader {
     pub(crate) source: u64,
     pub(crate) member: Member,
     pub(crate) rule: RuleId,
+    /// When the first node accepted the series. Forwarding can reorder entries.
+    pub(crate) accepted_at: i64,
     /// A hash of the replica label's value.
     pub(crate) replica: u16,
     pub(crate) aggregation: Aggregation,
@@ -62,7 +64,9 @@ impl EntryHeader {
     #[inline]
     pub(crate) fn read(series: SeriesView<'_>) -> Option<Self> {
         let (before, header) = series.bytes().split_last_chunk::<HEADER_BYTES>()?;
-        let (&[group, source, member, rule], &[low, high, aggregation]) = header.as_chunks() else {
+        let (&[group, source, member, rule, accepted_at], &[low, high, aggregation]) =
+            header.as_chunks()
+        else {
             return None;
         };
         before.ends_with(&HEADER_PREFIX).then_some(Self {
@@ -70,6 +74,7 @@ impl EntryHeader {
             source: u64::from_le_bytes(source),
             member: Member(u64::from_le_bytes(member)),
             rule: u64::from_le_bytes(rule),
+            accepted_at: i64::from_le_bytes(accepted_at),
             replica: u16::from_le_bytes([low, high]),
             aggregation: Aggregation::from_number(aggregation)?,
         })
@@ -116,7 +121,13 @@ impl Entries {
     /// Appends an entry. `samples` is a series without labels.
     pub(crate) fn push(&mut self, header: &EntryHeader, labels: &[u8], samples: &[u8], items: u64) {
         let length = labels.len() + samples.len() + HEADER_PREFIX.len() + HEADER_BYTES;
-        let words = [header.group, header.source, header.member.0, header.rule];
+        let words = [
+            header.group,
+            header.source,
+            header.member.0,
+            header.rule,
+            header.accepted_at.cast_unsigned(),
+        ];
         let [low, high] = header.replica.to_le_bytes();
 
         self.body.push(0x0a);

@@ -5,9 +5,11 @@
 
 mod admit;
 mod apply;
+mod clock_step;
 mod inputs;
 mod output;
 mod pending;
+mod relabel;
 mod window;
 
 use std::collections::BTreeMap;
@@ -15,7 +17,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::admit::SampleCounts;
-use self::{inputs::Inputs, output::Output, pending::PendingSamples};
+use self::{
+    inputs::Inputs,
+    output::Output,
+    pending::{PendingSample, PendingSamples},
+    relabel::YoungSource,
+};
 use crate::{Aggregation, Flush, RuleId, entry::EntryHeader};
 
 /// How long an input counts after its last sample, as in PromQL.
@@ -25,7 +32,14 @@ const LOOKBACK: i64 = 5 * 60 * 1000;
 pub(crate) const GROUP_BYTES: usize = 640;
 
 /// Estimated memory of an input, with its usual number of pending samples.
-const INPUT_BYTES: usize = 100;
+const INPUT_BYTES: usize = 80;
+
+/// Estimated memory of an entry in the young sources.
+const YOUNG_SOURCE_BYTES: usize = 40;
+
+/// Applying samples decodes all pending ones, so it happens only this many times per `delay`, and
+/// when a window closes.
+const PASSES_PER_DELAY: i64 = 4;
 
 /// The durations that apply to all groups, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +87,7 @@ pub(crate) struct Group {
     resets: BTreeMap<u64, i64>,
     /// The last value of each native histogram, encoded, by source.
     native_baselines: BTreeMap<u64, Box<[u8]>>,
+    young_sources: BTreeMap<u64, YoungSource>,
 }
 
 impl Group {
@@ -92,6 +107,7 @@ impl Group {
             pending: PendingSamples::default(),
             resets: BTreeMap::new(),
             native_baselines: BTreeMap::new(),
+            young_sources: BTreeMap::new(),
         }
     }
 
@@ -105,17 +121,50 @@ impl Group {
         };
         let watermark = reached - timing.delay;
 
-        let mut simultaneous = Vec::new();
-        self.pending.sort();
-        while let Some(time) = self.pending.next_time().filter(|time| *time <= watermark) {
-            if let Some(end) = self.open_window.filter(|end| *end < time) {
-                self.close_window(end, timing, flush);
-            }
-            self.pending.pop_simultaneous(&mut simultaneous);
-            self.apply(&simultaneous, timing, flush);
+        let emitted_before = self.emitted;
+        if self.has_due_samples(watermark, timing) {
+            self.apply_until(watermark, timing, flush);
         }
         if let Some(end) = self.open_window.filter(|end| *end <= watermark) {
             self.close_window(end, timing, flush);
+        }
+        if self.emitted != emitted_before {
+            self.expire_state(timing);
+        }
+    }
+
+    fn has_due_samples(&self, watermark: i64, timing: &Timing) -> bool {
+        self.pending.oldest_time().is_some_and(|oldest| {
+            let window_end = self
+                .open_window
+                .unwrap_or_else(|| self.window_end(oldest, timing));
+            oldest <= watermark
+                && window_end.min(oldest + timing.delay / PASSES_PER_DELAY) <= watermark
+        })
+    }
+
+    fn apply_until(&mut self, watermark: i64, timing: &Timing, flush: &mut Flush) {
+        let encoded = self.pending.take();
+        let mut samples = Vec::with_capacity(3 * self.inputs.len());
+        samples.extend(encoded.iter());
+        if !self.aggregation.is_gauge() {
+            clock_step::remove_false_resets(&mut samples, &self.inputs);
+        }
+        let mut predecessors = self.list_predecessors(&samples);
+
+        for sample in samples.extract_if(.., |sample| sample.time > watermark) {
+            self.pending.push(sample);
+        }
+        samples.sort_by_key(PendingSample::order);
+
+        for simultaneous in samples.chunk_by(|left, right| left.order() == right.order()) {
+            if let Some(end) = self.open_window.filter(|end| *end < simultaneous[0].time) {
+                self.close_window(end, timing, flush);
+            }
+            if let Some(predecessors) = &mut predecessors {
+                self.inherit_baselines(simultaneous, predecessors);
+            }
+            self.apply(simultaneous, timing, flush);
         }
     }
 
@@ -129,7 +178,7 @@ impl Group {
         clock.now - self.last_arrival > 2 * timing.baseline_expiry
             && self.is_idle(clock, timing)
             && self.open_window.is_none()
-            && self.pending.next_time().is_none()
+            && self.pending.oldest_time().is_none()
     }
 
     /// Orders two versions of a group. The backend's series continues the one that emitted last.
@@ -152,7 +201,9 @@ impl Group {
             .values()
             .map(|encoded| encoded.len())
             .sum();
-        let allocated = self.inputs.allocated_bytes() + self.pending.allocated_bytes();
+        let allocated = self.inputs.allocated_bytes()
+            + self.pending.allocated_bytes()
+            + self.young_sources.len() * YOUNG_SOURCE_BYTES;
         GROUP_BYTES + outputs + baselines + allocated.max(self.inputs.len() * INPUT_BYTES)
     }
 
@@ -164,7 +215,7 @@ impl Group {
             && self
                 .pending
                 .iter()
-                .all(|sample| sample.input() < self.inputs.len())
+                .all(|sample| sample.input < self.inputs.len())
     }
 }
 

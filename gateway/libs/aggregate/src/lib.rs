@@ -13,6 +13,7 @@
 
 mod entry;
 mod group;
+mod history;
 mod labels;
 mod native;
 mod rule;
@@ -25,6 +26,7 @@ mod tests;
 
 pub use entry::{Entries, GroupKey, partition};
 pub use group::{Clock, SampleCounts, Timing};
+pub use history::SplitHistory;
 pub use rule::{Aggregation, Grouping, LabelMatcher, Rule, RuleId};
 pub use rule_set::{RuleSet, SplitRequest};
 pub use state::StateError;

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::{
     Aggregation, Entries, Rule, RuleId,
     entry::{EntryHeader, Member},
+    history::{NameHandling, NameLookup, SplitHistory},
     labels::{NAME, RawLabel, RawLabels, value_of, write_label},
     rule_index::RuleIndex,
 };
@@ -72,7 +73,15 @@ impl RuleSet {
     }
 
     /// Applies the rules to a validated request. Returns `None` if no series matches.
-    pub fn split(&self, tenant: &str, body: &[u8]) -> Option<SplitRequest> {
+    pub fn split(
+        &self,
+        tenant: &str,
+        body: &[u8],
+        now: i64,
+        history: &SplitHistory,
+    ) -> Option<SplitRequest> {
+        let accepted_at = history.advance_clock(now);
+        let mut names = history.read_names();
         let tenant_hash = xxh3_64(tenant.as_bytes());
         let mut split = SplitRequest::default();
         let mut buffers = EntryBuffers::default();
@@ -99,14 +108,28 @@ impl RuleSet {
                 if !rule.selects(tenant, &labels) {
                     continue;
                 }
+                let name = || {
+                    xxh3_64_with_seed(
+                        value_of(&labels, NAME),
+                        tenant_hash ^ rule.aggregation as u64,
+                    )
+                };
                 let Some(role) = SeriesRole::of(rule.aggregation, &labels, samples) else {
+                    names.record(name(), NameHandling::Skipped);
                     continue;
                 };
 
                 if split.entries.body.is_empty() {
                     split.entries.body.reserve(body.len() - fields.offset());
                 }
-                let header = self.describe(position, &role, tenant_hash, &labels, &mut buffers);
+                let header = self.describe(
+                    position,
+                    &role,
+                    tenant_hash,
+                    accepted_at,
+                    &labels,
+                    &mut buffers,
+                );
                 split.entries.push(
                     &header,
                     &buffers.output_labels,
@@ -114,10 +137,7 @@ impl RuleSet {
                     samples.items(),
                 );
 
-                // A float staleness marker may also end a series that the rule has skipped.
-                let is_ambiguous =
-                    role.member == Member::NATIVE && samples.samples().next().is_some();
-                if !rule.keep_input && !is_ambiguous {
+                if !rule.keep_input && role.is_exclusive(samples, name, &mut names) {
                     let start = fields.offset() - field.raw.len();
                     split.passed.extend_from_slice(&body[copied_until..start]);
                     copied_until = fields.offset();
@@ -125,6 +145,8 @@ impl RuleSet {
                 }
             }
         }
+
+        names.publish();
         if split.entries.body.is_empty() {
             return None;
         }
@@ -142,6 +164,7 @@ impl RuleSet {
         position: usize,
         role: &SeriesRole,
         tenant_hash: u64,
+        accepted_at: i64,
         labels: &[RawLabel<'_>],
         buffers: &mut EntryBuffers,
     ) -> EntryHeader {
@@ -189,6 +212,7 @@ impl RuleSet {
             },
             member: role.member,
             rule: self.ids[position],
+            accepted_at,
             replica,
             aggregation: role.aggregation,
         }
@@ -196,6 +220,27 @@ impl RuleSet {
 }
 
 impl SeriesRole {
+    /// Returns false for staleness markers and exemplars that may belong to a skipped series.
+    fn is_exclusive(
+        &self,
+        samples: SeriesView<'_>,
+        name: impl Fn() -> u64,
+        names: &mut NameLookup<'_>,
+    ) -> bool {
+        if self.member != Member::NATIVE {
+            return names.is_empty()
+                || names.get(name()) != Some(NameHandling::Skipped)
+                || has_values(samples);
+        }
+        if has_values(samples) {
+            names.record(name(), NameHandling::AggregatedAsNative);
+            return true;
+        }
+        names.get(name()).map_or(samples.items() == 0, |handling| {
+            handling == NameHandling::AggregatedAsNative
+        })
+    }
+
     /// Returns `None` if a rule of this type cannot aggregate the series.
     fn of(
         aggregation: Aggregation,
@@ -244,6 +289,13 @@ impl SeriesRole {
             None
         }
     }
+}
+
+fn has_values(series: SeriesView<'_>) -> bool {
+    series.samples().any(|sample| !is_stale(sample.value))
+        || series
+            .histograms()
+            .any(|histogram| !is_stale(histogram.sum()))
 }
 
 fn is_gauge_histogram(histogram: HistogramView<'_>) -> bool {

@@ -66,6 +66,7 @@ fn rule(aggregation: Aggregation) -> Rule {
 
 struct TestNode {
     rules: RuleSet,
+    history: SplitHistory,
     table: GroupTable,
     second: i64,
     /// Unacknowledged entries, with their sequence and arrival time.
@@ -81,6 +82,7 @@ impl TestNode {
     fn new(aggregation: Aggregation) -> Self {
         Self {
             rules: RuleSet::new(vec![rule(aggregation)], "replica".into()).unwrap(),
+            history: SplitHistory::default(),
             table: GroupTable::default(),
             second: 0,
             queue: Vec::new(),
@@ -101,7 +103,16 @@ impl TestNode {
     }
 
     fn receive(&mut self, request: &[u8]) {
-        let entries = self.rules.split("", request).unwrap().entries.body;
+        self.receive_entries(self.split(request).entries.body);
+    }
+
+    fn split(&self, request: &[u8]) -> SplitRequest {
+        self.rules
+            .split("", request, at(self.second), &self.history)
+            .unwrap_or_default()
+    }
+
+    fn receive_entries(&mut self, entries: Vec<u8>) {
         self.sequence += 1;
         self.ingest(self.sequence, at(self.second), entries);
     }
@@ -155,6 +166,12 @@ impl TestNode {
         for (sequence, time, entries) in std::mem::take(&mut self.queue) {
             self.ingest(sequence, time, entries);
         }
+    }
+
+    /// Closes all windows, and returns the last value of an output.
+    fn total(&mut self, labels: &str) -> f64 {
+        let output = self.output(labels);
+        output.rsplit([' ', '@']).nth(1).unwrap().parse().unwrap()
     }
 
     /// Closes all windows, and formats the samples of an output as `value@second`.

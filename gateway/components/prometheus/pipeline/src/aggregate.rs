@@ -39,7 +39,8 @@ use std::{
     time::Duration,
 };
 
-use aggregate::{RuleSet, Timing};
+use aggregate::{RuleSet, SplitHistory, Timing};
+use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
     cluster::StateTransfer,
@@ -63,11 +64,18 @@ pub struct Component {
     ctx: ComponentContext,
     rules: RuleSet,
     timing: Timing,
+    state: Arc<ReloadState>,
     queues: Arc<EntryQueues>,
     outputs: Fanout,
     /// `None` if this node aggregates on its own.
     transfer: Option<StateTransfer>,
     metrics: AggregateMetrics,
+}
+
+#[derive(Default)]
+struct ReloadState {
+    stores: Arc<TenantStores>,
+    history: SplitHistory,
 }
 
 /// What the workers and the state transfer of a running component share.
@@ -90,6 +98,7 @@ impl graph::Component for Component {
         Ok(Self {
             rules: arguments.compile_rules()?,
             timing: arguments.timing(),
+            state: ctx.reload_state(),
             queues: Arc::new(EntryQueues::new(&ctx)),
             outputs: fanout(&arguments.forward_to).of(&ctx),
             transfer: is_clustered
@@ -113,7 +122,7 @@ impl graph::Component for Component {
         let aggregator = Arc::new(Aggregator {
             component: self.clone(),
             continuity: Continuity::open(&self.ctx, self.rules.ids(), self.timing.delay)?,
-            stores: self.ctx.reload_state(),
+            stores: self.state.stores.clone(),
             was_member: AtomicBool::new(false),
             stop: stop.clone(),
         });
@@ -157,7 +166,11 @@ impl Component {
     /// Queues the matched series and forwards the others, in the source's commit.
     async fn split_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let body = batch.payload.prometheus()?.body();
-        let Some(split) = self.rules.split(batch.context.tenant.as_str(), body) else {
+        let tenant = batch.context.tenant.as_str();
+        let Some(split) =
+            self.rules
+                .split(tenant, body, clock::milliseconds(), &self.state.history)
+        else {
             return self.outputs.consume(batch).await;
         };
 

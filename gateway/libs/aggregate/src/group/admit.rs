@@ -201,21 +201,23 @@ impl Group {
         counts.aggregated += 1;
         counts.late_counters += u64::from(is_late);
 
-        if !is_gauge && self.counts_from_start(context, sample) {
-            self.pending
-                .push(PendingSample::start(context.input, start));
-        }
-        let bits = match histogram {
-            Some(encoded) => self.pending.store_histogram(encoded),
-            None if value.is_nan() && !is_marker => NORMAL_NAN,
-            None => value.to_bits(),
+        let pending = PendingSample {
+            input: context.input,
+            time: timestamp,
+            accepted_at: context.header.accepted_at,
+            replica: context.header.replica,
+            value: if value.is_nan() && !is_marker {
+                f64::from_bits(NORMAL_NAN)
+            } else {
+                value
+            },
+            histogram,
         };
-        self.pending.push(PendingSample::new(
-            context.input,
-            timestamp,
-            context.header.replica,
-            bits,
-        ));
+        if !is_gauge && self.counts_from_start(context, sample) {
+            self.pending.push(pending.start_marker(start));
+            self.record_start(context.header.source, start, timestamp);
+        }
+        self.pending.push(pending);
         self.newest_sample = self.newest_sample.max(timestamp.min(context.arrival.time));
     }
 

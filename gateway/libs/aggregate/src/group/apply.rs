@@ -5,7 +5,12 @@ use crate::{Aggregation, Flush, entry::Member, native::NativeHistogram};
 
 impl Group {
     /// Applies samples that share a timestamp and a replica.
-    pub(super) fn apply(&mut self, samples: &[PendingSample], timing: &Timing, flush: &mut Flush) {
+    pub(super) fn apply(
+        &mut self,
+        samples: &[PendingSample<'_>],
+        timing: &Timing,
+        flush: &mut Flush,
+    ) {
         if self.aggregation == Aggregation::Histogram {
             for &sample in samples {
                 self.detect_histogram_reset(sample, timing);
@@ -18,9 +23,9 @@ impl Group {
 
     /// A decrease in one series resets the whole histogram, because the others may already have
     /// passed their old values.
-    fn detect_histogram_reset(&mut self, sample: PendingSample, timing: &Timing) {
-        let input = self.inputs[sample.input()];
-        let has_decreased = sample.value() < input.value;
+    fn detect_histogram_reset(&mut self, sample: PendingSample<'_>, timing: &Timing) {
+        let input = self.inputs[sample.input];
+        let has_decreased = sample.value < input.value;
         if !has_decreased
             || !follows(&input, sample, timing)
             || self.has_missed_reset(&input, sample)
@@ -30,16 +35,16 @@ impl Group {
 
         let is_reset = match self.outputs[usize::from(input.output)].member {
             Member::NATIVE => false,
-            Member::SUM => sample.value() >= 0.0 && self.has_only_positive_bounds(),
+            Member::SUM => sample.value >= 0.0 && self.has_only_positive_bounds(),
             _ => true,
         };
         if is_reset {
-            self.resets.insert(input.source, sample.time());
+            self.resets.insert(input.source, sample.time);
         }
     }
 
     /// Otherwise a lower sum may come from a negative observation.
-    fn has_only_positive_bounds(&self) -> bool {
+    pub(super) fn has_only_positive_bounds(&self) -> bool {
         let bounds = self
             .outputs
             .iter()
@@ -48,26 +53,21 @@ impl Group {
     }
 
     /// Whether the input's histogram was reset between its last sample and this one.
-    fn has_missed_reset(&self, input: &Input, sample: PendingSample) -> bool {
+    fn has_missed_reset(&self, input: &Input, sample: PendingSample<'_>) -> bool {
         self.resets
             .get(&input.source)
-            .is_some_and(|reset| input.time < *reset && *reset <= sample.time())
+            .is_some_and(|reset| input.time < *reset && *reset <= sample.time)
     }
 
-    fn apply_sample(&mut self, sample: PendingSample, timing: &Timing, flush: &mut Flush) {
-        let time = sample.time();
-        let previous = self.inputs[sample.input()];
+    fn apply_sample(&mut self, sample: PendingSample<'_>, timing: &Timing, flush: &mut Flush) {
+        let time = sample.time;
+        let previous = self.inputs[sample.input];
         let output = usize::from(previous.output);
         let is_native = self.outputs[output].member == Member::NATIVE;
-        let histogram = if is_native {
-            self.pending.take_histogram(sample)
-        } else {
-            None
-        };
 
         if sample.is_start() {
             if time > previous.time {
-                self.inputs[sample.input()].restart(time);
+                self.inputs[sample.input].restart(time);
                 if is_native {
                     self.native_baselines.remove(&previous.source);
                 }
@@ -78,29 +78,31 @@ impl Group {
             return;
         }
 
-        self.ensure_open_window(time, timing);
+        if self.open_window.is_none() {
+            self.open_window = Some(self.window_end(time, timing));
+        }
         if sample.is_stale() {
-            self.inputs[sample.input()].mark_stale(time);
+            self.inputs[sample.input].mark_stale(time);
             self.outputs[output].has_lost_input = true;
             return;
         }
 
-        self.inputs[sample.input()] = Input {
+        self.inputs[sample.input] = Input {
             time,
-            value: sample.value(),
-            replica: sample.replica(),
+            value: sample.value,
+            replica: sample.replica,
             resumes_after: None,
             ..previous
         };
-        if let Some(encoded) = histogram {
+        if let Some(encoded) = sample.histogram.filter(|_| is_native) {
             self.add_native_increase(&previous, encoded, time, flush);
         } else if previous.has_baseline() && !self.aggregation.is_gauge() {
             let is_reset = match self.aggregation {
                 Aggregation::Histogram => self.has_missed_reset(&previous, sample),
-                _ => sample.value() < previous.value,
+                _ => sample.value < previous.value,
             };
             let baseline = if is_reset { 0.0 } else { previous.value };
-            self.outputs[output].total += sample.value() - baseline;
+            self.outputs[output].total += sample.value - baseline;
         }
         self.outputs[output].first_sample.get_or_insert(time);
     }
@@ -108,12 +110,14 @@ impl Group {
     fn add_native_increase(
         &mut self,
         previous: &Input,
-        encoded: Box<[u8]>,
+        encoded: &[u8],
         time: i64,
         flush: &mut Flush,
     ) {
-        let current = NativeHistogram::decode(&encoded);
-        let baseline = self.native_baselines.insert(previous.source, encoded);
+        let current = NativeHistogram::decode(encoded);
+        let baseline = self
+            .native_baselines
+            .insert(previous.source, encoded.into());
         let Some(current) = current else {
             return;
         };
@@ -130,11 +134,11 @@ impl Group {
 
 /// Whether a sample continues an input. Replicas read a counter at slightly different times than
 /// their timestamps say, so mixing their samples would look like resets.
-fn follows(input: &Input, sample: PendingSample, timing: &Timing) -> bool {
-    let elapsed = sample.time() - input.time;
+fn follows(input: &Input, sample: PendingSample<'_>, timing: &Timing) -> bool {
+    let elapsed = sample.time - input.time;
     match input.resumes_after {
         Some(gap) => elapsed >= i64::from(gap.get()),
-        None if sample.replica() == input.replica => elapsed > 0,
+        None if sample.replica == input.replica => elapsed > 0,
         None => elapsed > timing.delay,
     }
 }

@@ -1,8 +1,9 @@
 //! The samples of a group that wait to be applied in timestamp order.
+//!
+//! An input has two or three of them, so they are encoded in about eight bytes each: varints for the
+//! input with flags, the differences of both times from the previous sample, and the value.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use protos::prometheus::STALE_NAN;
+use protos::{prometheus::STALE_NAN, write};
 use serde::{Deserialize, Serialize};
 
 use super::growth_step;
@@ -10,135 +11,205 @@ use super::growth_step;
 /// A NaN that stands for a counter's start time. Counters with NaN values are never queued.
 const START_NAN: u64 = STALE_NAN + 1;
 
-/// Packed, because these are about half of the state's memory.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[repr(C, packed(4))]
-pub(super) struct PendingSample {
-    /// The timestamp, followed by 16 bits for the replica.
-    order: i64,
-    /// The bits of a float, or the key of a native histogram.
-    bits: u64,
-    input: u32,
+const IS_FLOAT: u64 = 1;
+const HAS_REPLICA: u64 = 2;
+const HAS_HISTOGRAM: u64 = 4;
+const FLAG_BITS: u32 = 3;
+
+/// The largest encoding of a sample, without its histogram.
+const SAMPLE_BYTES_MAX: usize = 42;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingSample<'a> {
+    pub(super) input: usize,
+    pub(super) time: i64,
+    /// When the first node accepted it.
+    pub(super) accepted_at: i64,
+    pub(super) replica: u16,
+    /// For a native histogram, its count.
+    pub(super) value: f64,
+    pub(super) histogram: Option<&'a [u8]>,
 }
 
-impl PendingSample {
-    pub(super) fn new(input: usize, time: i64, replica: u16, bits: u64) -> Self {
+impl PendingSample<'_> {
+    /// Records that this sample's counter was zero at `time`. That sorts after a sample at the same
+    /// time, which overrides it.
+    pub(super) fn start_marker(self, time: i64) -> Self {
         Self {
-            order: time << u16::BITS | i64::from(replica),
-            bits,
-            input: input as u32,
+            time,
+            replica: u16::MAX,
+            value: f64::from_bits(START_NAN),
+            histogram: None,
+            ..self
         }
     }
 
-    /// Records that a counter was zero at `time`. It sorts after a sample at that time, which
-    /// overrides it.
-    pub(super) fn start(input: usize, time: i64) -> Self {
-        Self::new(input, time, u16::MAX, START_NAN)
+    pub(super) fn order(&self) -> (i64, u16) {
+        (self.time, self.replica)
     }
 
-    pub(super) fn time(self) -> i64 {
-        self.order >> u16::BITS
+    pub(super) fn is_start(&self) -> bool {
+        self.value.to_bits() == START_NAN
     }
 
-    pub(super) fn replica(self) -> u16 {
-        self.order as u16
-    }
-
-    pub(super) fn input(self) -> usize {
-        self.input as usize
-    }
-
-    pub(super) fn value(self) -> f64 {
-        f64::from_bits(self.bits)
-    }
-
-    pub(super) fn is_start(self) -> bool {
-        self.bits == START_NAN
-    }
-
-    pub(super) fn is_stale(self) -> bool {
-        self.bits == STALE_NAN
+    pub(super) fn is_stale(&self) -> bool {
+        self.value.to_bits() == STALE_NAN
     }
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// A sample's timestamp, and how much later it was accepted.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct SampleTimes {
+    time: i64,
+    lag: i64,
+}
+
+/// In order of arrival.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PendingSamples {
-    samples: VecDeque<PendingSample>,
-    histograms: BTreeMap<u64, Box<[u8]>>,
-    #[serde(skip)]
-    is_sorted: bool,
+    #[serde(with = "serde_bytes")]
+    encoded: Vec<u8>,
+    last: SampleTimes,
+    oldest_time: Option<i64>,
 }
 
 impl PendingSamples {
     #[inline]
-    pub(super) fn push(&mut self, sample: PendingSample) {
-        if self.samples.len() == self.samples.capacity() {
-            self.samples.reserve_exact(growth_step(self.samples.len()));
+    pub(super) fn push(&mut self, sample: PendingSample<'_>) {
+        let out = &mut self.encoded;
+        let needed = SAMPLE_BYTES_MAX + sample.histogram.map_or(0, <[u8]>::len);
+        if out.capacity() - out.len() < needed {
+            out.reserve_exact(needed + growth_step(out.len()));
         }
-        self.is_sorted &= self
-            .samples
-            .back()
-            .is_none_or(|last| last.order <= sample.order);
-        self.samples.push_back(sample);
-    }
 
-    /// Stores a native histogram, and returns the bits for its sample.
-    pub(super) fn store_histogram(&mut self, encoded: &[u8]) -> u64 {
-        let key = self
-            .histograms
-            .last_key_value()
-            .map_or(0, |(key, _)| key + 1);
-        self.histograms.insert(key, encoded.into());
-        key
-    }
+        let integer = sample.value as u32;
+        let is_float = f64::from(integer).to_bits() != sample.value.to_bits();
+        let flags = u64::from(is_float) * IS_FLOAT
+            + u64::from(sample.replica != 0) * HAS_REPLICA
+            + u64::from(sample.histogram.is_some()) * HAS_HISTOGRAM;
+        write::number(out, (sample.input as u64) << FLAG_BITS | flags);
 
-    pub(super) fn take_histogram(&mut self, sample: PendingSample) -> Option<Box<[u8]>> {
-        let key = sample.bits;
-        self.histograms.remove(&key)
-    }
+        let lag = sample.accepted_at.wrapping_sub(sample.time);
+        write_difference(out, sample.time, &mut self.last.time);
+        write_difference(out, lag, &mut self.last.lag);
 
-    /// Must precede reading. The stable sort is fast for samples that are nearly in order.
-    pub(super) fn sort(&mut self) {
-        if !std::mem::replace(&mut self.is_sorted, true) {
-            self.samples
-                .make_contiguous()
-                .sort_by_key(|sample| sample.order);
+        if is_float {
+            out.extend_from_slice(&sample.value.to_le_bytes());
+        } else {
+            write::number(out, integer.into());
         }
+        if sample.replica != 0 {
+            out.extend_from_slice(&sample.replica.to_le_bytes());
+        }
+        if let Some(histogram) = sample.histogram {
+            write::number(out, histogram.len() as u64);
+            out.extend_from_slice(histogram);
+        }
+        self.oldest_time = Some(sample.time.min(self.oldest_time.unwrap_or(i64::MAX)));
     }
 
-    pub(super) fn next_time(&self) -> Option<i64> {
-        self.samples.front().map(|sample| sample.time())
+    pub(super) fn oldest_time(&self) -> Option<i64> {
+        self.oldest_time
     }
 
-    /// Moves the oldest samples that share a timestamp and a replica into `samples`.
-    pub(super) fn pop_simultaneous(&mut self, samples: &mut Vec<PendingSample>) {
-        samples.clear();
-        let oldest = self.samples.front().map(|sample| sample.order);
-        while let Some(sample) = self
-            .samples
-            .pop_front_if(|sample| Some(sample.order) == oldest)
-        {
-            samples.push(sample);
+    pub(super) fn iter(&self) -> impl Iterator<Item = PendingSample<'_>> {
+        SampleDecoder {
+            encoded: &self.encoded,
+            last: SampleTimes::default(),
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &PendingSample> {
-        self.samples.iter()
+    /// Removes all samples, and keeps the capacity.
+    pub(super) fn take(&mut self) -> Self {
+        let samples = self.clone();
+        self.encoded.clear();
+        self.last = SampleTimes::default();
+        self.oldest_time = None;
+        samples
     }
 
     pub(super) fn renumber_inputs(&mut self, new_positions: &[u32]) {
-        for sample in &mut self.samples {
-            sample.input = new_positions[sample.input()];
+        let samples = self.take();
+        for sample in samples.iter() {
+            self.push(PendingSample {
+                input: new_positions[sample.input] as usize,
+                ..sample
+            });
         }
     }
 
     /// Frees the capacity that a backlog has left.
     pub(super) fn shrink(&mut self) {
-        self.samples.shrink_to(2 * self.samples.len());
+        self.encoded.shrink_to(2 * self.encoded.len());
     }
 
     pub(super) fn allocated_bytes(&self) -> usize {
-        let histograms: usize = self.histograms.values().map(|encoded| encoded.len()).sum();
-        self.samples.capacity() * size_of::<PendingSample>() + histograms
+        self.encoded.capacity()
+    }
+}
+
+/// Writes the zigzag-encoded difference from `previous`, and updates that.
+#[inline]
+fn write_difference(out: &mut Vec<u8>, value: i64, previous: &mut i64) {
+    let difference = value.wrapping_sub(std::mem::replace(previous, value));
+    write::number(
+        out,
+        ((difference << 1) ^ (difference >> 63)).cast_unsigned(),
+    );
+}
+
+struct SampleDecoder<'a> {
+    encoded: &'a [u8],
+    last: SampleTimes,
+}
+
+impl SampleDecoder<'_> {
+    #[inline]
+    fn read_number(&mut self) -> Option<u64> {
+        let (number, length) = write::read_number(self.encoded, 0)?;
+        self.encoded = &self.encoded[length..];
+        Some(number)
+    }
+
+    #[inline]
+    fn read_difference(&mut self) -> Option<i64> {
+        let zigzag = self.read_number()?;
+        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    }
+
+    fn read_array<const LENGTH: usize>(&mut self) -> Option<[u8; LENGTH]> {
+        self.encoded.split_off(..LENGTH)?.try_into().ok()
+    }
+}
+
+impl<'a> Iterator for SampleDecoder<'a> {
+    type Item = PendingSample<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<PendingSample<'a>> {
+        let header = self.read_number()?;
+        self.last.time = self.read_difference()?.wrapping_add(self.last.time);
+        self.last.lag = self.read_difference()?.wrapping_add(self.last.lag);
+        let value = match header & IS_FLOAT {
+            0 => f64::from(self.read_number()? as u32),
+            _ => f64::from_le_bytes(self.read_array()?),
+        };
+
+        let mut sample = PendingSample {
+            input: (header >> FLAG_BITS) as usize,
+            time: self.last.time,
+            accepted_at: self.last.time.wrapping_add(self.last.lag),
+            replica: 0,
+            value,
+            histogram: None,
+        };
+        if header & HAS_REPLICA != 0 {
+            sample.replica = u16::from_le_bytes(self.read_array()?);
+        }
+        if header & HAS_HISTOGRAM != 0 {
+            let length = self.read_number()? as usize;
+            sample.histogram = Some(self.encoded.split_off(..length)?);
+        }
+        Some(sample)
     }
 }

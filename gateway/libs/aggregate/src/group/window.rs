@@ -70,12 +70,10 @@ impl GaugeReplicas {
 }
 
 impl Group {
-    /// Opens the window that contains `time`, or the next one if that has been emitted.
-    pub(super) fn ensure_open_window(&mut self, time: i64, timing: &Timing) {
-        if self.open_window.is_none() {
-            let before = (time - 1).max(self.emitted);
-            self.open_window = Some((before / timing.interval + 1) * timing.interval);
-        }
+    /// The end of the window that contains `time`, or of the next one if that has been emitted.
+    pub(super) fn window_end(&self, time: i64, timing: &Timing) -> i64 {
+        let before = (time - 1).max(self.emitted);
+        (before / timing.interval + 1) * timing.interval
     }
 
     pub(super) fn close_window(&mut self, end: i64, timing: &Timing, flush: &mut Flush) {
@@ -116,13 +114,20 @@ impl Group {
         }
         self.emitted = end;
         self.open_window = None;
+    }
 
+    /// Renumbers the inputs, so no decoded samples may be in use.
+    pub(super) fn expire_state(&mut self, timing: &Timing) {
+        let lookback = LOOKBACK.max(timing.interval);
         let retention = if self.aggregation.is_gauge() {
             lookback
         } else {
             timing.baseline_expiry.max(lookback)
         };
-        self.expire_inputs(end - retention);
+        self.expire_inputs(self.emitted - retention);
+        // Twice the time in which a series counts from zero, because its first sample can be late.
+        self.young_sources
+            .retain(|_, young| young.start > self.emitted - 2 * LOOKBACK);
         self.pending.shrink();
     }
 
@@ -144,7 +149,7 @@ impl Group {
             .map(|input| input.time >= horizon)
             .collect();
         for sample in self.pending.iter() {
-            keeps_input[sample.input()] = true;
+            keeps_input[sample.input] = true;
         }
 
         let mut keeps_output = vec![false; self.outputs.len()];

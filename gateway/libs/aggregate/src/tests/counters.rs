@@ -21,13 +21,103 @@ fn first_sample_is_a_baseline_and_a_decrease_is_a_reset() {
 fn reordered_and_repeated_samples_count_once() {
     let samples = [
         ("m", 10, 5.0),
-        ("m", 40, 6.0),
+        ("m", 40, 4.0),
         ("m", 25, 9.0),
         ("m", 25, 9.0),
         ("m", 100, 7.0),
         ("m", 10, 5.0),
     ];
-    assert_eq!(aggregate(&samples), "0@10 10@60 11@120");
+    assert_eq!(aggregate(&samples), "0@10 8@60 11@120");
+}
+
+#[test]
+fn sample_that_is_overtaken_in_the_cluster_reveals_a_reset() {
+    let mut node = TestNode::new(Aggregation::Counter);
+    node.send(&[("m", 10, 5.0)]);
+    node.run_until(25);
+    let overtaken = node.split(&request("m", 25, 9.0, None)).entries.body;
+
+    node.send(&[("m", 40, 6.0)]);
+    node.receive_entries(overtaken);
+    node.send(&[("m", 25, 9.0), ("m", 100, 7.0), ("m", 10, 5.0)]);
+    assert_eq!(node.output("m"), "0@10 10@60 11@120");
+}
+
+#[test]
+fn clock_step_is_no_reset() {
+    // The clock's error in seconds, before and after the step.
+    for (before, after) in [(0, -20), (0, -200), (100, 0), (0, 100)] {
+        for aggregation in [Aggregation::Counter, Aggregation::Histogram] {
+            let mut node = TestNode::new(aggregation);
+            for scrape in 0..=40 {
+                node.run_until(scrape * 15);
+                let time = node.second + if scrape < 10 { before } else { after };
+                node.receive(&request("m_count", time, (1000 + scrape) as f64, None));
+                node.receive(&request("m_bucket le=1", time, (scrape / 10) as f64, None));
+                node.crash();
+            }
+            node.run_until(900);
+
+            assert_eq!(node.total("m_count"), 40.0, "{before} {after}");
+            assert_eq!(node.total("m_bucket le=1"), 4.0, "{before} {after}");
+        }
+    }
+}
+
+#[test]
+fn restart_with_an_earlier_clock_counts_the_old_value_once() {
+    let mut node = TestNode::new(Aggregation::Counter);
+    node.send(&[("m", 10, 1000.0), ("m", 40, 1001.0)]);
+    node.receive(&request("m", 30, 2.0, Some(25)));
+    node.receive(&request("m", 45, 3.0, Some(25)));
+
+    assert_eq!(node.total("m"), 4.0);
+}
+
+/// The total of series that all started at second 5.
+fn total_of_young(samples: &[(&str, i64, f64)]) -> f64 {
+    let mut node = TestNode::new(Aggregation::Counter);
+    for &(series, second, value) in samples {
+        node.run_until(second);
+        node.receive(&request(series, second, value, Some(5)));
+        node.crash();
+    }
+    node.total("m")
+}
+
+#[test]
+fn relabelled_young_series_count_once() {
+    for second in [25, 70, 280] {
+        let samples = [
+            ("m pod=a", 10, 1000.0),
+            ("m pod=b", 10, 20.0),
+            ("m pod=new_b", second, 21.0),
+            ("m pod=new_a", second, 1002.0),
+            ("m pod=new_a", second, 1002.0),
+            ("m pod=newer_a", second + 200, 1002.0),
+        ];
+        assert_eq!(total_of_young(&samples), 1023.0, "{second}");
+    }
+}
+
+#[test]
+fn series_that_only_share_a_start_time_all_count() {
+    assert_eq!(
+        total_of_young(&[("m pod=a", 60, 3.0), ("m pod=b", 62, 4.0)]),
+        7.0
+    );
+    assert_eq!(
+        total_of_young(&[("m pod=a", 10, 9.0), ("m pod=b", 70, 4.0)]),
+        13.0
+    );
+    for second in [70, 80, 200] {
+        let samples = [
+            ("m pod=a", 10, 3.0),
+            ("m pod=b", 70, 4.0),
+            ("m pod=a", second, 5.0),
+        ];
+        assert_eq!(total_of_young(&samples), 9.0, "{second}");
+    }
 }
 
 #[test]

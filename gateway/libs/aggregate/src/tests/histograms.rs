@@ -198,3 +198,70 @@ fn total_regains_its_resolution_when_the_coarse_input_is_gone() {
         .collect();
     assert_eq!(totals, [(-2, 0.0), (-2, 2.0), (5, 0.0), (5, 7.0)]);
 }
+
+#[test]
+fn relabelled_young_histograms_count_once() {
+    let samples = [
+        ("m pod=a", native(0, 1, &[1, 2])),
+        ("m pod=a", native(0, 1, &[2, 2])),
+        ("m pod=other", native(0, 1, &[1, 10])),
+        ("m pod=renamed", native(0, 1, &[3, 2])),
+    ];
+    assert_eq!(total_of(Some(5), &samples), native(0, 1, &[4, 12]));
+
+    let names = ["m_bucket le=1", "m_count", "m_sum"];
+    let mut node = TestNode::new(Aggregation::Histogram);
+    for (pod, second, values) in [
+        ("a", 10, [2.0, 5.0, 9.5]),
+        ("renamed", 25, [2.0, 6.0, 11.0]),
+    ] {
+        for (name, value) in names.into_iter().zip(values) {
+            node.receive(&request(
+                &format!("{name} pod={pod}"),
+                second,
+                value,
+                Some(5),
+            ));
+        }
+    }
+    assert_eq!(names.map(|name| node.total(name)), [2.0, 6.0, 11.0]);
+}
+
+fn native_request(series: &str, histogram: &Histogram) -> Vec<u8> {
+    let mut writer = SeriesWriter::new();
+    writer
+        .begin(&encode_labels(series))
+        .histogram(&histogram.encode_to_vec(), at(10), None)
+        .finish();
+    writer.take().0
+}
+
+#[test]
+fn staleness_marker_follows_its_native_histogram() {
+    const GAUGE_HINT: i32 = 3;
+    let stale = Histogram {
+        sum: STALE,
+        ..Histogram::default()
+    };
+    for (aggregation, reset_hint, passes) in [
+        (Aggregation::Counter, 0, true),
+        (Aggregation::Max, 0, true),
+        (Aggregation::Histogram, GAUGE_HINT, true),
+        (Aggregation::Histogram, 0, false),
+    ] {
+        let node = TestNode::new(aggregation);
+        let is_passed = |body: Vec<u8>| {
+            let split = node.split(&body);
+            split.entries.items == 0 || split.passed == body
+        };
+
+        let histogram = Histogram {
+            reset_hint,
+            ..native(0, 1, &[1])
+        };
+        assert_eq!(is_passed(native_request("m", &histogram)), passes);
+        assert_eq!(is_passed(request("m", 20, STALE, None)), passes);
+        assert_eq!(is_passed(native_request("m", &stale)), passes);
+        assert!(!is_passed(request("m_count", 20, STALE, None)));
+    }
+}

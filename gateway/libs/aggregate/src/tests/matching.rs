@@ -7,7 +7,7 @@ fn split(rules: Vec<Rule>, tenant: &str, series: &[&str]) -> [Vec<String>; 2] {
         .flat_map(|series| request(series, 1, 1.0, None))
         .collect();
     let rules = RuleSet::new(rules, "replica".into()).unwrap();
-    let bodies = match rules.split(tenant, &body) {
+    let bodies = match rules.split(tenant, &body, EPOCH, &SplitHistory::default()) {
         Some(split) => [split.passed, split.entries.body],
         None => [body, Vec::new()],
     };
@@ -91,5 +91,11 @@ fn rule_applies_only_to_its_tenants() {
 fn staleness_marker_of_a_skipped_series_passes() {
     let rules = RuleSet::new(vec![rule(Aggregation::Histogram)], String::new()).unwrap();
     let marker = request("m_max", 1, STALE, None);
-    assert_eq!(rules.split("", &marker).unwrap().passed, marker);
+    assert_eq!(
+        rules
+            .split("", &marker, EPOCH, &SplitHistory::default())
+            .unwrap()
+            .passed,
+        marker
+    );
 }

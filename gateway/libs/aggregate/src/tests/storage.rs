@@ -130,7 +130,11 @@ fn state_in_format_1_continues() {
         (source, EPOCH, 100.0, 0, 0, ()),
         (source, EPOCH, 0.0, 1, 0, ()),
     ],);
-    let pending = ([(at(5) << 16, 102f64.to_bits(), 0)], &empty);
+    let mut sample = Vec::new();
+    for number in [0, 2 * at(5) as u64, 0, 102] {
+        protos::write::number(&mut sample, number);
+    }
+    let pending = (serde_bytes::Bytes::new(&sample), (at(5), 0), at(5));
     let group = (
         "Histogram",
         7,
@@ -146,6 +150,7 @@ fn state_in_format_1_continues() {
         pending,
         &empty,
         &empty,
+        BTreeMap::from([(source, (at(-20), at(-10)))]),
     );
     let key = xxh3_64_with_seed(b"\x01m", xxh3_64(b""));
     let mut state = vec![1];

@@ -57,7 +57,12 @@ impl GroupJournal {
     /// Returns the append that stores the state of a flush.
     pub(super) fn stage(&self, number: u64, mut state: Vec<u8>) -> (wal::Queue, wal::Record) {
         state.extend_from_slice(&number.to_le_bytes());
-        let record = record_of(&context_of(&self.key.tenant), state.into(), 0);
+        // The WAL buffers the record, which would keep the spare capacity allocated.
+        let record = record_of(
+            &context_of(&self.key.tenant),
+            Bytes::copy_from_slice(&state),
+            0,
+        );
         (self.reader.queue().clone(), record)
     }
 
@@ -81,17 +86,28 @@ impl GroupJournal {
             let Ok(entry) = timeout(READ_TIMEOUT, self.reader.next()).await else {
                 continue;
             };
-            let entry = entry?;
-            let (_, body) = body_of(&self.key, &entry.record)?;
-            let (state, number) = body
-                .split_last_chunk()
-                .ok_or("a record of aggregation state is truncated")?;
-
-            let number = u64::from_le_bytes(*number);
-            self.records.push_back((number, entry.position));
-            return Ok(Some((number, body.slice_ref(state))));
+            return self.index_entry(&entry?).map(Some);
         }
         Ok(None)
+    }
+
+    /// Reads the records that were just committed, which the WAL would otherwise cache or load again.
+    pub(super) fn index_committed(&mut self) -> Result<(), ComponentError> {
+        while let Some(entry) = self.reader.try_next()? {
+            self.index_entry(&entry)?;
+        }
+        Ok(())
+    }
+
+    fn index_entry(&mut self, entry: &wal::Entry) -> Result<(u64, Bytes), ComponentError> {
+        let (_, body) = body_of(&self.key, &entry.record)?;
+        let (state, number) = body
+            .split_last_chunk()
+            .ok_or("a record of aggregation state is truncated")?;
+
+        let number = u64::from_le_bytes(*number);
+        self.records.push_back((number, entry.position));
+        Ok((number, body.slice_ref(state)))
     }
 }
 

@@ -253,7 +253,9 @@ impl GroupStore {
                 }
             }
         }
-        Ok(())
+        self.journal
+            .index_committed()
+            .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))
     }
 
     /// Frees replaced journal records, and returns the sequence below which all ingested input is
