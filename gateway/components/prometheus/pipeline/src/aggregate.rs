@@ -29,30 +29,31 @@ mod journal;
 mod metrics;
 mod outbox;
 mod placement;
+mod presence;
+mod rejoin;
 mod selector;
 mod store;
 mod transfer;
 mod worker;
 
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use aggregate::{RuleSet, SplitHistory, Timing};
-use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
     cluster::StateTransfer,
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
-use tokio::time::sleep;
+use support::clock;
 use tokio_util::sync::CancellationToken;
 
 pub use self::arguments::Arguments;
 use self::{
-    continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics, store::TenantStores,
-    worker::TenantWorker,
+    continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics, presence::Presence,
+    store::TenantStores, worker::TenantWorker,
 };
 use crate::{MetricsReceiver, ReceiverExports, fanout};
 
@@ -76,6 +77,7 @@ pub struct Component {
 struct ReloadState {
     stores: Arc<TenantStores>,
     history: SplitHistory,
+    presence: OnceLock<Arc<Presence>>,
 }
 
 /// What the workers and the state transfer of a running component share.
@@ -83,8 +85,7 @@ struct Aggregator {
     component: Arc<Component>,
     continuity: Continuity,
     stores: Arc<TenantStores>,
-    /// Whether this node has been in the ring since the component started.
-    was_member: AtomicBool,
+    presence: Arc<Presence>,
     stop: CancellationToken,
 }
 
@@ -119,11 +120,15 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let stored = Presence::open(self.ctx.services().wal(), self.ctx.id())?;
+        let presence = self.state.presence.get_or_init(|| Arc::new(stored)).clone();
+        presence.set_delay(self.timing.delay);
+
         let aggregator = Arc::new(Aggregator {
             component: self.clone(),
-            continuity: Continuity::open(&self.ctx, self.rules.ids(), self.timing.delay)?,
+            continuity: Continuity::open(&self.ctx, self.rules.ids())?,
             stores: self.state.stores.clone(),
-            was_member: AtomicBool::new(false),
+            presence,
             stop: stop.clone(),
         });
         // Open windows need a worker even if their tenant sends nothing more.
@@ -137,18 +142,13 @@ impl graph::Component for Component {
             Box::pin(TenantWorker::run(aggregator.clone(), key, queue, idle))
         });
         let Some(transfer) = &self.transfer else {
-            aggregator.continuity.record_heartbeat(false);
+            aggregator.presence.resume_alone(clock::milliseconds());
             return workers.await;
         };
 
         let cluster = self.ctx.services().cluster();
         let _handler = cluster.register_handler(self.ctx.id(), self.queues.clone());
-        let heartbeat = async {
-            loop {
-                aggregator.record_presence();
-                sleep(TICK).await;
-            }
-        };
+        let heartbeat = Box::pin(aggregator.track_presence());
         tokio::select! {
             result = workers => result,
             _ = async { tokio::join!(Box::pin(transfer.run(aggregator.clone())), heartbeat) } => Ok(()),

@@ -1,20 +1,22 @@
 //! Decides which node aggregates a group, and when this node must wait.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use aggregate::GroupKey;
-use engine::{
-    cluster::{ClusterNode, OwnershipLease, OwnershipSnapshot, Ring, RingKey},
-    graph::Health,
-};
+use engine::cluster::{ClusterNode, OwnershipLease, OwnershipSnapshot, Ring, RingKey};
+use support::clock;
 
 use super::Aggregator;
 
 pub(super) fn ring_key(group: GroupKey) -> RingKey {
     RingKey::of(&group.to_le_bytes())
+}
+
+pub(super) fn is_in_ring(owners: &OwnershipSnapshot) -> bool {
+    match owners.shared() {
+        Some((me, ring)) => ring.members().iter().any(|member| member == me),
+        None => owners.has(ring_key(0)),
+    }
 }
 
 /// The ring under which one step of a worker runs.
@@ -63,7 +65,8 @@ impl Placement {
 }
 
 impl Aggregator {
-    /// Returns `None` while input must stay in the WAL: state is moving, or this node has no quorum.
+    /// Returns `None` while input must stay in the WAL: state is moving, or this node has no quorum
+    /// or is paused.
     pub(super) fn placement(&self) -> Option<Placement> {
         let Some(transfer) = &self.component.transfer else {
             return Some(Placement::default());
@@ -84,42 +87,18 @@ impl Aggregator {
             services.shutdown().is_draining()
         };
         let is_current = Arc::ptr_eq(&owners, &updates.borrow());
-        (is_ready && is_current).then_some(Placement {
+        (is_ready && is_current && !self.is_paused()).then_some(Placement {
             owners: Some(owners),
             _lease: lease,
         })
     }
 
-    /// Writes the heartbeat, unless other nodes may be emitting this node's groups.
-    pub(super) fn record_presence(&self) {
-        let ctx = &self.component.ctx;
-        let cluster = ctx.services().cluster();
-        let Some(status) = cluster.status() else {
-            return;
-        };
-        ctx.report(if status.minority {
-            Health::unhealthy("this node has no quorum; matched series wait in the WAL")
-        } else {
-            Health::healthy("aggregating across the cluster")
-        });
-
-        let owners = cluster.owners().borrow().clone();
-        let is_member = match owners.shared() {
-            Some((me, ring)) => ring.members().iter().any(|member| member == me),
-            None => owners.has(ring_key(0)),
-        };
-        // In an even split, neither half has a quorum.
-        if is_member && status.missing.len() <= status.peers.len() {
-            self.continuity
-                .record_heartbeat(owners.shared().is_some() || !status.missing.is_empty());
-        }
-
-        // After a complete handoff, the remaining input is valid however late it is forwarded.
-        let has_handed_off =
-            !is_member && self.was_member.load(Ordering::Relaxed) && self.stores.are_empty();
-        self.was_member.fetch_or(is_member, Ordering::Relaxed);
-        if has_handed_off {
-            self.continuity.record_heartbeat(false);
+    /// Must precede emitting outputs, which supersedes the groups of all nodes outside the ring.
+    pub(super) fn record_aggregation(&self, placement: &Placement) {
+        if placement.owners.as_deref().is_some_and(is_in_ring) {
+            let members = placement.shared_ring().map(|(_, ring)| ring.members());
+            self.presence
+                .record_aggregation(members.unwrap_or_default(), clock::milliseconds());
         }
     }
 
@@ -131,6 +110,6 @@ impl Aggregator {
         let takeover = self.component.ctx.services().cluster().last_takeover();
         (takeover.time / 1_000_000)
             .cast_signed()
-            .max(self.continuity.superseded_at())
+            .max(self.presence.superseded_at())
     }
 }

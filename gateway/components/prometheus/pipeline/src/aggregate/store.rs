@@ -87,7 +87,7 @@ impl Aggregator {
                 ))?,
         };
 
-        store.discard_superseded(&self.component, self.continuity.superseded_at());
+        store.discard_superseded(&self.component, self.presence.superseded_at());
         Ok(OwnedMutexGuard::map(slot, |slot| slot.insert(store)))
     }
 }
@@ -138,7 +138,7 @@ impl GroupStore {
         if !keys.is_empty() {
             tracing::warn!(
                 component = %component.ctx.id(), tenant = %self.tenant, aggregates = keys.len(),
-                "discarding aggregates, because this node was out of the cluster for longer than the delay"
+                "discarding aggregates, because other nodes may have taken them over while this node was out of the cluster"
             );
             self.remove(&keys);
         }

@@ -1,6 +1,9 @@
 //! Moves groups to their new owners. Their queued input follows through the outbox.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use aggregate::GroupKey;
 use engine::{
@@ -10,15 +13,23 @@ use engine::{
 };
 use futures::{StreamExt, future::BoxFuture, stream};
 use support::clock;
+use tokio::time::timeout;
 
 use super::{Aggregator, journal, placement::ring_key};
 
 /// How many tenants are exported at once, so that their commits share fsyncs.
 const CONCURRENT_TENANTS: usize = 8;
 
+/// How long an import waits for superseded groups to be discarded, because they could win over it.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl KeyedState for Aggregator {
     fn export(&self, export: StateExport) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if !self.wait_until_resumed().await {
+                return;
+            }
+
             let ctx = &self.component.ctx;
             let tenants: HashSet<_> = journal::list_tenants(ctx)
                 .into_iter()
@@ -40,6 +51,7 @@ impl KeyedState for Aggregator {
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
             let refuse = |error: ComponentError| Refusal::unavailable("peer", error.to_string());
+            let _ = timeout(RESUME_TIMEOUT, self.wait_until_resumed()).await;
             self.component.queues.open(&chunk.tenant).await?;
             let mut store = self.lock_store(&chunk.tenant).await.map_err(refuse)?;
 

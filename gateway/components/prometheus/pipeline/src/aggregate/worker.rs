@@ -281,6 +281,7 @@ impl TenantWorker {
             clock::milliseconds()
         };
 
+        self.aggregator.record_aggregation(placement);
         let mut result = Ok(());
         for (owned_since, keys) in
             placement.batch_owned(component.ctx.services().cluster(), store.table.keys())
