@@ -5,8 +5,13 @@ Usage: check.py PATH_OF_CORTEN [SCENARIO...]
 
 import math
 import random
+import signal
+import subprocess
 import sys
 import time
+import urllib.error
+from collections.abc import Callable
+from pathlib import Path
 
 import cramjam
 import wire
@@ -54,7 +59,13 @@ def window_ends(start: float, end: float, interval: int = INTERVAL) -> range:
 class Pipeline:
     """Pods -> the raw Prometheus -> a load balancer -> Corten -> the aggregated Prometheus."""
 
-    def __init__(self, testbed: Testbed, node_count: int = 1, exporter_port: int | None = None) -> None:
+    def __init__(
+        self,
+        testbed: Testbed,
+        node_count: int = 1,
+        exporter_port: int | None = None,
+        prepare: Callable[[Node], None] = lambda _: None,
+    ) -> None:
         self.testbed = testbed
         self.aggregated = Prometheus(testbed, "aggregated")
         url = self.aggregated.write_url
@@ -62,6 +73,7 @@ class Pipeline:
         if node_count > 1:
             form_cluster(testbed, self.nodes)
         for node in self.nodes[:3]:
+            prepare(node)
             node.start()
         self.balancer = LoadBalancer(testbed, self.nodes)
 
@@ -200,6 +212,102 @@ def crash(testbed: Testbed) -> None:
     print(f"  {restarted} series restarted from zero, and the others are exact")
 
 
+def outage(testbed: Testbed) -> None:
+    """All nodes crash, and later stop, for longer than the delay. They return one at a time."""
+    pipeline = Pipeline(testbed, node_count=3)
+    time.sleep(DELAY)
+    for end in (Node.kill, Node.stop):
+        for node in pipeline.nodes:
+            end(node)
+        for node, seconds in zip(pipeline.nodes, (DELAY + INTERVAL, DELAY, 0), strict=True):
+            time.sleep(seconds)
+            node.start()
+        wait_for_outputs(pipeline.aggregated, time.time() - DELAY)
+
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+    assert not any(node.ledger("dead_lettered") for node in pipeline.nodes)
+
+
+def quorum(testbed: Testbed) -> None:
+    """Two of three nodes crash. The third accepts input, and emits nothing until they return."""
+    pipeline = Pipeline(testbed, node_count=3)
+    *others, survivor = sorted(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
+    time.sleep(DELAY)
+    for node in others:
+        node.kill()
+    wait_until("quorum is lost", lambda: survivor.metric("corten_cluster_no_quorum"))
+
+    lost_at = time.time()
+    accepted = survivor.ledger("accepted")
+    time.sleep(DELAY + 2 * INTERVAL)
+    assert all(samples[-1][0] < lost_at for _, samples in pipeline.aggregated.samples('{job="app"}'))
+    assert survivor.ledger("accepted") > accepted
+
+    for node in others:
+        node.start()
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+
+
+def withdrawal(testbed: Testbed) -> None:
+    """An owner withdraws, because the others cannot connect to it, and later returns."""
+    library = testbed.directory / "faults.so"
+    source = Path(__file__).parents[1] / "prometheus/faults.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+
+    def inject_faults(node: Node) -> None:
+        node.environment = [f"LD_PRELOAD={library}", f"FAULTS={testbed.directory}"]
+
+    pipeline = Pipeline(testbed, node_count=3, prepare=inject_faults)
+    owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
+    time.sleep(DELAY)
+    fault = testbed.directory / f"port-{owner.peer_port}"
+    fault.touch()
+    wait_until("the owner has withdrawn", lambda: owner.metric("corten_cluster_withdrawn"))
+    wait_for_outputs(pipeline.aggregated, time.time())
+    assert owner.metric("corten_aggregate_output_series") == 0
+
+    fault.unlink()
+    wait_until("the owner has returned", lambda: owner.metric("corten_aggregate_output_series"))
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+    assert owner.ledger("dead_lettered") == 0
+
+
+def fill_wal(node: Node, name: str) -> None:
+    """Sends incompressible series until even a small request is refused."""
+    generator = random.Random(1)
+    for size in (50_000, 1000, 10):
+        for _ in range(1000):
+            labels = wire.label("__name__", name) + wire.label("id", generator.randbytes(size).hex())
+            series = wire.field(1, labels + wire.sample(1, int(time.time() * 1000)))
+            try:
+                remote_write(node.write_port, bytes(cramjam.snappy.compress_raw(series)))
+            except urllib.error.HTTPError as error:
+                assert error.code in (429, 503), error
+                break
+        else:
+            raise AssertionError("the WAL does not fill up")
+
+
+def full_wal(testbed: Testbed) -> None:
+    """The backend hangs until the WAL is full, and the node crashes in that state."""
+    pipeline = Pipeline(testbed, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    (node,) = pipeline.nodes
+    time.sleep(DELAY)
+    pipeline.aggregated.process.send_signal(signal.SIGSTOP)
+    fill_wal(node, "unmatched")
+    fill_wal(node, "matched_total")
+    time.sleep(DELAY + 2 * INTERVAL)
+    node.kill()
+    node.start()
+    pipeline.aggregated.process.send_signal(signal.SIGCONT)
+
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+
+
 def backlog(testbed: Testbed) -> None:
     """An edge node delivers the last hour at once, with the default interval and delay."""
     raw = Prometheus(testbed, "raw")
@@ -230,7 +338,10 @@ def backlog(testbed: Testbed) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (pods, kills, scaling, crash, backlog)}
+    scenarios = {
+        scenario.__name__: scenario
+        for scenario in (pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, backlog)
+    }
     for name in sys.argv[2:] or scenarios:
         print(f"{name}: {scenarios[name].__doc__}", flush=True)
         with Testbed(sys.argv[1]) as testbed:

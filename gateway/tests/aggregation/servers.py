@@ -111,7 +111,7 @@ class Prometheus:
         self.port = free_port()
         self.write_url = f"http://127.0.0.1:{self.port}/api/v1/write"
         (testbed.directory / f"{name}.yml").write_text(json.dumps(config or {}))
-        testbed.spawn(name, [
+        self.process = testbed.spawn(name, [
             "prometheus", f"--config.file={name}.yml", f"--storage.tsdb.path={name}",
             f"--web.listen-address=127.0.0.1:{self.port}", "--web.enable-remote-write-receiver",
             "--enable-feature=native-histograms",
@@ -146,6 +146,8 @@ class Node:
         self.otlp_port = free_port()
         self.url = url
         self.flags: list[str] = []
+        self.environment: list[str] = []
+        self.peer_port = free_port()
         self.is_ready = False
         self.configure(aggregation)
 
@@ -181,7 +183,7 @@ class Node:
 
     def start(self) -> None:
         self.process = self.testbed.spawn(self.name, [
-            self.testbed.corten, "run", f"{self.name}.alloy", f"--storage.path={self.name}",
+            "env", *self.environment, self.testbed.corten, "run", f"{self.name}.alloy", f"--storage.path={self.name}",
             f"--server.http.listen-addr=127.0.0.1:{self.admin_port}", *self.flags,
         ])
         wait_until(f"{self.name} is ready", lambda: call(self.admin_port, "/-/ready"), 60)
@@ -208,10 +210,10 @@ def form_cluster(testbed: Testbed, nodes: list[Node]) -> None:
     (testbed.directory / "key").write_bytes(subprocess.check_output([testbed.corten, "cluster", "key"]))
     addresses = [f"127.0.0.1:{node.admin_port}" for node in nodes]
     for node, address in zip(nodes, addresses, strict=True):
-        node.flags = [
+        node.flags += [
             "--cluster.enabled", "--cluster.key-file=key", f"--cluster.node-name={node.name}",
             f"--cluster.listen-addr={address}", f"--cluster.advertise-address={address}",
-            f"--cluster.peer-listen-addr=127.0.0.1:{free_port()}", f"--cluster.join-addresses={','.join(addresses)}",
+            f"--cluster.peer-listen-addr=127.0.0.1:{node.peer_port}", f"--cluster.join-addresses={','.join(addresses)}",
         ]
 
 

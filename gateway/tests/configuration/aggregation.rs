@@ -1,4 +1,4 @@
-//! Rules of `prometheus.aggregate`, in `corten validate` and `corten test`.
+//! Rules of `prometheus.aggregate` and totals of counts, in `corten validate` and `corten test`.
 
 use test_support::{capture, corten};
 
@@ -53,4 +53,10 @@ fn aggregation_rules_with_the_same_outputs_are_invalid() {
 
     let (is_valid, output) = run("validate", "config.alloy", &config);
     assert!(!is_valid && output.contains("another suffix"), "{output}");
+}
+
+#[test]
+fn equal_counts_of_different_requests_are_added() {
+    let (has_passed, output) = run("test", "a.test", include_str!("count.test"));
+    assert!(has_passed, "{output}");
 }

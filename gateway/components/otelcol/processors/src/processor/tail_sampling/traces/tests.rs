@@ -324,7 +324,7 @@ fn handed_off_trace_keeps_its_decision_time_but_overtakes_no_older_trace() {
 fn burst_is_decided_in_bounded_rounds() {
     let mut fixture = Fixture::new(RULES);
     let numbers: Vec<u64> = (1..=ROUND_TRACES as u64 + 5).collect();
-    fixture.ingest(&numbers);
+    fixture.ingest(&(1..=numbers.len() as i64).collect::<Vec<_>>());
 
     assert_eq!(fixture.numbers(30), numbers[..ROUND_TRACES]);
     assert_eq!(fixture.numbers(0), numbers[ROUND_TRACES..]);
