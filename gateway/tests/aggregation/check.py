@@ -308,6 +308,22 @@ def full_wal(testbed: Testbed) -> None:
     assert check_totals(pipeline.raw, pipeline.aggregated) == 0
 
 
+def full_owner(testbed: Testbed) -> None:
+    """An owner whose WAL is full withdraws, and its totals move to the other nodes."""
+    pipeline = Pipeline(testbed, node_count=3, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
+    pipeline.aggregated.process.send_signal(signal.SIGSTOP)
+    fill_wal(owner, "unmatched")
+    wait_until("the owner has withdrawn", lambda: owner.metric("corten_cluster_withdrawn"))
+    wait_until("its totals have moved", lambda: owner.metric("corten_aggregate_output_series") == 0)
+    time.sleep(DELAY)
+    pipeline.aggregated.process.send_signal(signal.SIGCONT)
+
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+    assert owner.ledger("dead_lettered") == 0
+
+
 def backlog(testbed: Testbed) -> None:
     """An edge node delivers the last hour at once, with the default interval and delay."""
     raw = Prometheus(testbed, "raw")
@@ -340,7 +356,7 @@ def backlog(testbed: Testbed) -> None:
 def main() -> None:
     scenarios = {
         scenario.__name__: scenario
-        for scenario in (pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, backlog)
+        for scenario in (pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, full_owner, backlog)
     }
     for name in sys.argv[2:] or scenarios:
         print(f"{name}: {scenarios[name].__doc__}", flush=True)

@@ -7,7 +7,7 @@ fn run(command: &str, file_name: &str, text: &str) -> (bool, String) {
     let path = directory.path().join(file_name);
     std::fs::write(&path, text).unwrap();
 
-    let (status, output) = capture(corten().arg(command).arg(path));
+    let (status, output) = capture(corten().args(command.split(' ')).arg(path));
     (status.success(), output)
 }
 
@@ -57,6 +57,10 @@ fn aggregation_rules_with_the_same_outputs_are_invalid() {
 
 #[test]
 fn equal_counts_of_different_requests_are_added() {
-    let (has_passed, output) = run("test", "a.test", include_str!("count.test"));
+    let (has_passed, output) = run(
+        "test --stability.level=experimental",
+        "a.test",
+        include_str!("count.test"),
+    );
     assert!(has_passed, "{output}");
 }

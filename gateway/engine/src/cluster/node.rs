@@ -270,7 +270,7 @@ impl ClusterNode {
     }
 
     /// Reports whether the WAL had no space for data that only its owner may store.
-    pub(crate) fn report_wal_full(&self, is_full: bool) {
+    pub fn report_wal_full(&self, is_full: bool) {
         if let Some(node) = &self.node {
             node.monitor.report_wal_full(is_full);
         }

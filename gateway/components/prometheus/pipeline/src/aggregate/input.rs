@@ -8,7 +8,7 @@ use engine::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, Payload,
         PrometheusPayload, Refusal, Signal, StagedWrites, Tenant,
     },
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     delivery::{InputBacklog, Intake},
     graph::ComponentContext,
 };
@@ -18,6 +18,7 @@ use support::clock;
 pub(super) struct EntryQueues {
     pub(super) backlog: InputBacklog,
     intake: Intake,
+    cluster: ClusterNode,
 }
 
 impl EntryQueues {
@@ -25,6 +26,7 @@ impl EntryQueues {
         Self {
             backlog: InputBacklog::new(ctx.clone()),
             intake: Intake::behind_backlog(ctx),
+            cluster: ctx.services().cluster().clone(),
         }
     }
 
@@ -82,8 +84,14 @@ impl PeerHandler for EntryQueues {
                 payload: Payload::Prometheus(PrometheusPayload::new(request.body, written)),
             };
 
-            self.intake.submit(self, batch).await?;
-            Ok(PeerAck::default())
+            // Unless a full owner withdraws, its entries fill the outboxes of all other nodes.
+            let result = self.intake.submit(self, batch).await;
+            self.cluster.report_wal_full(
+                result
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.reason == "log_full"),
+            );
+            result.map(|_| PeerAck::default())
         })
     }
 }
