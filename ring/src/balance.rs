@@ -102,6 +102,7 @@ impl Pins {
             }
             is_better = true;
         }
+
         if owners.len() > PINS_MAX {
             // Unpin keys that are no longer heavy.
             owners.retain(|key, _| table.costs.contains_key(key));
@@ -126,20 +127,24 @@ struct LoadTable {
 impl LoadTable {
     /// Returns `None` if the load is even.
     fn new(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
-        let of = ring.members().iter().map(|name| work.get(&**name).copied());
-        let loads: Vec<u64> = of.map(|work| work.map_or(0, |work| work.rate)).collect();
+        let workloads = ring.members().iter().map(|name| work.get(&**name).copied());
+        let loads: Vec<u64> = workloads
+            .map(|work| work.map_or(0, |work| work.rate))
+            .collect();
         let count = u64::try_from(loads.len()).ok().filter(|count| *count > 1)?;
         // The values come from peers, so the arithmetic must not overflow.
         let mean = loads
             .iter()
             .fold(0, |sum: u64, load| sum.saturating_add(*load))
             / count;
+
         if !loads
             .iter()
-            .any(|load| exceeds(*load, mean, UNEVEN_PERCENT))
+            .any(|load| exceeds_mean(*load, mean, UNEVEN_PERCENT))
         {
             return None;
         }
+
         let mut costs = BTreeMap::new();
         for (key, cost) in work.values().flat_map(|work| &work.heavy) {
             if let Some(owner) = ring.owner_index(*key) {
@@ -154,7 +159,7 @@ impl LoadTable {
     /// move is worthwhile.
     fn shift(&mut self) -> Option<(RingKey, usize)> {
         let idlest = (0..self.loads.len()).min_by_key(|member| self.loads[*member])?;
-        let busy = |member: &usize| exceeds(self.loads[*member], self.mean, EVEN_PERCENT);
+        let busy = |member: &usize| exceeds_mean(self.loads[*member], self.mean, EVEN_PERCENT);
         let mut busiest: Vec<usize> = (0..self.loads.len()).filter(busy).collect();
         busiest.sort_by_key(|member| std::cmp::Reverse(self.loads[*member]));
         let best = busiest.into_iter().find_map(|from| {
@@ -167,7 +172,7 @@ impl LoadTable {
             let best = moves.min_by_key(|(_, (cost, _))| after(*cost));
             let (key, (cost, _)) = best?;
             let saved = load.saturating_sub(after(*cost));
-            let is_worth_it = exceeds(saved, self.mean, WORTH_PERCENT);
+            let is_worth_it = exceeds_mean(saved, self.mean, WORTH_PERCENT);
             is_worth_it.then_some((*key, *cost, from))
         });
         let (key, cost, from) = best?;
@@ -179,7 +184,7 @@ impl LoadTable {
 }
 
 /// Whether a load exceeds `percent` of the mean.
-fn exceeds(load: u64, mean: u64, percent: u64) -> bool {
+fn exceeds_mean(load: u64, mean: u64, percent: u64) -> bool {
     u128::from(load) * 100 > u128::from(mean) * u128::from(percent)
 }
 
@@ -187,16 +192,16 @@ fn exceeds(load: u64, mean: u64, percent: u64) -> bool {
 
 impl fmt::Display for ShardWorkload {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}", rounded(self.rate))?;
+        write!(formatter, "{}", round_coarsely(self.rate))?;
         for (key, rate) in &self.heavy {
-            write!(formatter, " {key}:{}", rounded(*rate))?;
+            write!(formatter, " {key}:{}", round_coarsely(*rate))?;
         }
         Ok(())
     }
 }
 
 /// Keeps the five most significant bits, so that small fluctuations cause no gossip.
-fn rounded(number: u64) -> u64 {
+fn round_coarsely(number: u64) -> u64 {
     let rest = (u64::BITS - number.leading_zeros()).saturating_sub(5);
     number >> rest << rest
 }
@@ -263,21 +268,21 @@ mod tests {
 
     use super::*;
 
-    fn names(count: usize) -> Vec<String> {
+    fn member_names(count: usize) -> Vec<String> {
         (0..count).map(|number| format!("node {number}")).collect()
     }
 
-    fn key(number: u64) -> RingKey {
+    fn numbered_key(number: u64) -> RingKey {
         RingKey::of(&number.to_be_bytes())
     }
 
     /// The work that members would report for keys with these costs.
-    fn measured(ring: &Ring, costs: &[u64]) -> Vec<ShardWorkload> {
+    fn measure_work(ring: &Ring, costs: &[u64]) -> Vec<ShardWorkload> {
         let mut work = vec![ShardWorkload::default(); ring.members().len()];
         for (number, cost) in (0..).zip(costs) {
-            let owner = &mut work[ring.owner_index(key(number)).unwrap()];
+            let owner = &mut work[ring.owner_index(numbered_key(number)).unwrap()];
             owner.rate += cost;
-            owner.heavy.push((key(number), *cost));
+            owner.heavy.push((numbered_key(number), *cost));
         }
         for work in &mut work {
             let rate = work.rate;
@@ -289,7 +294,7 @@ mod tests {
     }
 
     /// The highest load relative to the mean.
-    fn busiest(work: &[ShardWorkload]) -> f64 {
+    fn peak_load_ratio(work: &[ShardWorkload]) -> f64 {
         let rates = work.iter().map(|work| work.rate as f64);
         let mean = rates.clone().sum::<f64>() / work.len() as f64;
         rates.fold(0.0, f64::max) / mean
@@ -297,17 +302,17 @@ mod tests {
 
     /// Pins until no move helps. Returns the highest relative load before and after, and the number
     /// of pins.
-    fn settle(members: usize, costs: &[u64]) -> (f64, f64, usize) {
-        let mut ring = Ring::new(names(members));
-        let before = busiest(&measured(&ring, costs));
+    fn balance_until_stable(members: usize, costs: &[u64]) -> (f64, f64, usize) {
+        let mut ring = Ring::new(member_names(members));
+        let before = peak_load_ratio(&measure_work(&ring, costs));
         for _ in 0..100 {
-            let work = measured(&ring, costs);
+            let work = measure_work(&ring, costs);
             let by_name = ring.members().iter().map(|name| &**name).zip(&work);
             let Some(pins) = Pins::improved(&ring, &by_name.collect()) else {
-                return (before, busiest(&work), ring.pins().len());
+                return (before, peak_load_ratio(&work), ring.pins().len());
             };
             assert!(pins > *ring.pins());
-            ring = Ring::new(names(members)).pinning(&pins);
+            ring = Ring::new(member_names(members)).pinning(&pins);
         }
         panic!("pinning does not converge");
     }
@@ -321,7 +326,7 @@ mod tests {
             for heavy in 0..40 {
                 costs[((seed * 77 + heavy * 31) % 2000) as usize] = 50_000;
             }
-            let (before, after, pins) = settle(5, &costs);
+            let (before, after, pins) = balance_until_stable(5, &costs);
             assert!(after < 1.251, "{before} {after}");
             assert!(pins <= 16, "{pins} pins for {before}");
             assert_eq!(pins == 0, before == after, "{before} {after}");
@@ -331,19 +336,19 @@ mod tests {
     #[test]
     fn nothing_is_pinned_where_it_does_not_help() {
         // One key is nearly the whole load, so moving it only moves the problem.
-        assert_eq!(settle(3, &[1_000_000, 10, 10, 10]).2, 0);
-        assert_eq!(settle(1, &[1_000_000, 10, 10, 10]).2, 0);
-        assert_eq!(settle(3, &[]).2, 0);
+        assert_eq!(balance_until_stable(3, &[1_000_000, 10, 10, 10]).2, 0);
+        assert_eq!(balance_until_stable(1, &[1_000_000, 10, 10, 10]).2, 0);
+        assert_eq!(balance_until_stable(3, &[]).2, 0);
         // Many light keys are already even.
-        assert_eq!(settle(3, &[7; 5000]).2, 0);
+        assert_eq!(balance_until_stable(3, &[7; 5000]).2, 0);
     }
 
     #[test]
     fn extreme_loads_do_not_overflow() {
-        let ring = Ring::new(names(3));
+        let ring = Ring::new(member_names(3));
         let much = ShardWorkload {
             rate: u64::MAX,
-            heavy: vec![(key(1), u64::MAX), (key(2), u64::MAX / 2)],
+            heavy: vec![(numbered_key(1), u64::MAX), (numbered_key(2), u64::MAX / 2)],
         };
         let idle = ShardWorkload::default();
         for work in [[&much, &much, &much], [&much, &idle, &much]] {
@@ -354,18 +359,18 @@ mod tests {
 
     #[test]
     fn key_moved_back_to_its_ring_owner_is_unpinned() {
-        let ring = Ring::new(names(2));
-        let home = ring.home(key(1)).unwrap();
+        let ring = Ring::new(member_names(2));
+        let home = ring.home(numbered_key(1)).unwrap();
         let away = Pins {
             version: 4,
-            owners: BTreeMap::from([(key(1), names(2)[1 - home].clone())]),
+            owners: BTreeMap::from([(numbered_key(1), member_names(2)[1 - home].clone())]),
         };
         let ring = ring.pinning(&away);
-        assert_eq!(ring.owner_index(key(1)), Some(1 - home));
+        assert_eq!(ring.owner_index(numbered_key(1)), Some(1 - home));
         let mut work = [ShardWorkload::default(), ShardWorkload::default()];
         work[1 - home] = ShardWorkload {
             rate: 100,
-            heavy: vec![(key(1), 40)],
+            heavy: vec![(numbered_key(1), 40)],
         };
         let by_name = ring.members().iter().map(|name| &**name).zip(&work);
         let pins = Pins::improved(&ring, &by_name.collect()).unwrap();
@@ -390,11 +395,11 @@ mod tests {
             owners in prop::collection::btree_map(any::<u64>(), "[a-z ,:.-]{1,9}", 0..PINS_MAX),
         ) {
             let key = RingKey::from_hash;
-            let heavy = heavy.into_iter().map(|(hash, rate)| (key(hash), rounded(rate)));
-            let work = ShardWorkload { rate: rounded(rate), heavy: heavy.collect() };
+            let heavy = heavy.into_iter().map(|(hash, rate)| (numbered_key(hash), round_coarsely(rate)));
+            let work = ShardWorkload { rate: round_coarsely(rate), heavy: heavy.collect() };
             prop_assert_eq!(work.to_string().parse(), Ok(work));
-            prop_assert!(rounded(rate) <= rate && rate - rounded(rate) <= rate / 16);
-            let owners = owners.into_iter().map(|(hash, name)| (key(hash), name)).collect();
+            prop_assert!(round_coarsely(rate) <= rate && rate - round_coarsely(rate) <= rate / 16);
+            let owners = owners.into_iter().map(|(hash, name)| (numbered_key(hash), name)).collect();
             let pins = Pins { version: rate, owners };
             prop_assert_eq!(pins.to_string().parse(), Ok(pins));
         }

@@ -20,7 +20,7 @@ use crate::{
     liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS,
-        STATE, VERSION, WORK, hex,
+        STATE, VERSION, WORK, format_hex,
     },
     supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
@@ -108,6 +108,7 @@ impl Cluster {
         if options.name.len() > NAME_BYTES_MAX {
             return Err(Error::LongName(options.name.len()));
         }
+
         let listen_error = |error: anyhow::Error| Error::Listen(format!("{error:#}"));
         let transport = InboundFilter::new(transport.clone(), &options.cluster);
         let gossip =
@@ -116,12 +117,14 @@ impl Cluster {
         for seed in &options.join {
             gossip.gossip_with(*seed);
         }
+
         if let Some(other) = find_duplicate(&gossip).await {
             gossip.stop().await;
             let name = options.name;
             return Err(Error::DuplicateName { name, other });
         }
         gossip.transport().stop_recording_senders();
+
         let mut builder = ViewBuilder {
             liveness: LivenessTracker::new(),
             missing: MissingMembers::new(),
@@ -136,6 +139,7 @@ impl Cluster {
             gossip.stop().await;
             gossip.restart().await.map_err(listen_error)?;
         }
+
         let (sender, views) = watch::channel(Arc::new(builder.build(&gossip).await));
         Ok(Self {
             task: tokio::spawn(publish_views(gossip.clone(), builder, sender)),
@@ -212,7 +216,7 @@ impl Cluster {
             let me = &chitchat.self_chitchat_id().node_id;
             let peers = chitchat.live_nodes().filter(|id| id.node_id != *me);
             let states = peers.filter_map(|id| chitchat.node_state(id));
-            let staying = states.filter(|state| member::state(state) != State::Leaving);
+            let staying = states.filter(|state| member::read_state(state) != State::Leaving);
             staying
                 .map(|state| state.get(DEMAND).unwrap_or_default().to_owned())
                 .collect()
@@ -321,7 +325,7 @@ async fn publish_views(
 }
 
 fn publish_pins(state: &mut NodeState, pins: &Pins) {
-    if *pins > member::pins(state) {
+    if *pins > member::read_pins(state) {
         state.set(PINS, pins);
     }
 }
@@ -335,7 +339,7 @@ async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
         let me = chitchat.self_chitchat_id();
         let same_name = chitchat.live_nodes().filter(|id| id.node_id == me.node_id);
         same_name
-            .filter(|id| chitchat.node_state(id).map(member::state) != Some(State::Leaving))
+            .filter(|id| chitchat.node_state(id).map(member::read_state) != Some(State::Leaving))
             .map(|id| id.gossip_advertise_addr)
             .filter(|address| *address != me.gossip_advertise_addr)
             .collect()
@@ -359,7 +363,7 @@ fn initial_values(options: &Options) -> Vec<(String, String)> {
         (STATE, Some(State::Joining.to_string())),
         (VERSION, Some(options.version.clone())),
         (PEER, options.peer.map(|peer| peer.to_string())),
-        (CERTIFICATE, options.certificate.as_ref().map(hex)),
+        (CERTIFICATE, options.certificate.as_ref().map(format_hex)),
     ];
     let present = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
     values.into_iter().filter_map(present).collect()

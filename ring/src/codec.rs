@@ -130,6 +130,7 @@ fn prune_digest(message: &[u8]) -> Option<Vec<u8>> {
     if !matches!(header.last(), Some(&(SYN | SYN_ACK))) {
         return None;
     }
+
     let count = u16::deserialize(&mut rest).ok()?;
     let mut entries = Vec::new();
     for _ in 0..count {
@@ -138,6 +139,7 @@ fn prune_digest(message: &[u8]) -> Option<Vec<u8>> {
         rest = rest.get(DIGEST_COUNTERS_BYTES..)?;
         entries.push((id, &start[..start.len() - rest.len()]));
     }
+
     fn process(id: &ChitchatId) -> (&str, SocketAddr) {
         (&id.node_id, id.gossip_advertise_addr)
     }
@@ -145,16 +147,18 @@ fn prune_digest(message: &[u8]) -> Option<Vec<u8>> {
         let one = (process(one), Reverse(one.generation_id));
         one.cmp(&(process(other), Reverse(other.generation_id)))
     });
-    let kept: Vec<&[u8]> = entries
+
+    let retained: Vec<&[u8]> = entries
         .chunk_by(|(one, _), (next, _)| process(one) == process(next))
         .flat_map(|generations| generations.iter().take(GENERATIONS_MAX))
         .map(|(_, bytes)| *bytes)
         .collect();
-    if kept.len() == entries.len() {
+    if retained.len() == entries.len() {
         return None;
     }
-    let count = u16::try_from(kept.len()).ok()?.to_le_bytes();
-    Some([header, &count, &kept.concat(), rest].concat())
+
+    let count = u16::try_from(retained.len()).ok()?.to_le_bytes();
+    Some([header, &count, &retained.concat(), rest].concat())
 }
 
 #[cfg(test)]
@@ -165,7 +169,7 @@ mod tests {
         SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 
     /// A SYN as every release writes it, for members given as name, generation and port.
-    fn syn(members: &[(String, u64, u16)]) -> Vec<u8> {
+    fn encode_syn(members: &[(String, u64, u16)]) -> Vec<u8> {
         let mut bytes = vec![0x53, 0xb0, 0, SYN];
         bytes.extend((members.len() as u16).to_le_bytes());
         for (name, generation, port) in members {
@@ -182,17 +186,19 @@ mod tests {
 
     fn large_syn() -> Vec<u8> {
         let member = |number: u16| (format!("corten-{number:03}"), 7, number);
-        syn(&(0..100).map(member).collect::<Vec<_>>())
+        encode_syn(&(0..100).map(member).collect::<Vec<_>>())
     }
 
-    fn parse(bytes: &[u8]) -> ChitchatMessage {
+    fn parse_message(bytes: &[u8]) -> ChitchatMessage {
         ChitchatMessage::deserialize(&mut &*bytes).unwrap()
     }
 
     #[test]
     fn format_follows_the_last_message_from_the_peer() {
-        let (plain, mut codec) = (large_syn(), MessageCodec::default());
-        let (message, marked) = (parse(&plain), [&plain, MARKER].concat());
+        let plain = large_syn();
+        let mut codec = MessageCodec::default();
+        let message = parse_message(&plain);
+        let marked = [&plain, MARKER].concat();
         let first = codec.encode(PEER, &message);
         assert_eq!((&first.bytes, first.is_legacy), (&marked, false));
 
@@ -237,7 +243,7 @@ mod tests {
             let list = list.iter();
             let list =
                 list.map(|(name, generation, port)| ((*name).to_owned(), *generation, *port));
-            syn(&list.collect::<Vec<_>>())
+            encode_syn(&list.collect::<Vec<_>>())
         };
         let all = [
             ("a", 1, 1),
@@ -246,9 +252,9 @@ mod tests {
             ("a", 4, 2),
             ("b", 1, 2),
         ];
-        let kept = [("a", 1, 1), ("a", 4, 2), ("a", 5, 2), ("b", 1, 2)];
+        let retained = [("a", 1, 1), ("a", 4, 2), ("a", 5, 2), ("b", 1, 2)];
         let decoded = MessageCodec::default().decode(PEER, members(&all));
-        assert_eq!(decoded.unwrap(), Some(parse(&members(&kept))));
+        assert_eq!(decoded.unwrap(), Some(parse_message(&members(&retained))));
     }
 
     #[test]

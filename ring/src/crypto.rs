@@ -167,7 +167,7 @@ impl Encryptor {
         &mut self,
         key: &PreparedKey,
         clock: Duration,
-        place: [u8; 2],
+        part_and_count: [u8; 2],
         bytes: &[u8],
     ) -> Option<Vec<u8>> {
         let mut datagram = Vec::with_capacity(HEADER + bytes.len() + TAG);
@@ -177,13 +177,17 @@ impl Encryptor {
         datagram.extend(self.number.to_be_bytes());
         let milliseconds = u64::try_from(clock.as_millis()).unwrap_or(u64::MAX);
         datagram.extend(milliseconds.to_be_bytes());
-        datagram.extend(place);
+        datagram.extend(part_and_count);
         self.number += 1;
+
         let payload = Payload {
             msg: bytes,
             aad: &datagram,
         };
-        let sealed = key.cipher.encrypt(&nonce(&datagram), payload).ok()?;
+        let sealed = key
+            .cipher
+            .encrypt(&datagram_nonce(&datagram), payload)
+            .ok()?;
         datagram.extend(sealed);
         Some(datagram)
     }
@@ -210,7 +214,8 @@ impl Decryptor {
         clock: Duration,
         datagram: &[u8],
     ) -> Result<Option<Vec<u8>>, DatagramRejection> {
-        let (header, bytes) = unseal(keys, datagram).ok_or(DatagramRejection::Unauthenticated)?;
+        let (header, bytes) =
+            decrypt_datagram(keys, datagram).ok_or(DatagramRejection::Unauthenticated)?;
         if header.parts == 0 || usize::from(header.parts) > PARTS_MAX || header.part >= header.parts
         {
             return Err(DatagramRejection::Malformed);
@@ -282,6 +287,7 @@ impl RemoteSession {
         {
             return (None, false);
         }
+
         let count = usize::from(header.parts);
         let is_same =
             |partial: &PartialMessage| partial.first == first && partial.parts.len() == count;
@@ -292,6 +298,7 @@ impl RemoteSession {
         if is_abandoned {
             self.partial = None;
         }
+
         let partial = self.partial.get_or_insert_with(|| PartialMessage {
             first,
             parts: vec![None; count],
@@ -300,6 +307,7 @@ impl RemoteSession {
         if partial.parts.iter().any(Option::is_none) {
             return (None, is_abandoned);
         }
+
         let parts = self
             .partial
             .take()
@@ -317,13 +325,13 @@ pub(crate) fn sender_clock(datagram: &[u8]) -> Option<Duration> {
 }
 
 /// The session and sequence number, which are unique per datagram.
-fn nonce(datagram: &[u8]) -> XNonce {
+fn datagram_nonce(datagram: &[u8]) -> XNonce {
     let mut nonce = XNonce::default();
     nonce.copy_from_slice(&datagram[5..29]);
     nonce
 }
 
-fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, Vec<u8>)> {
+fn decrypt_datagram(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, Vec<u8>)> {
     if datagram.len() < HEADER + TAG || datagram[0] != VERSION {
         return None;
     }
@@ -335,7 +343,7 @@ fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, Vec<u8>)> 
     };
     let bytes = keys
         .with_id(id)
-        .find_map(|key| key.cipher.decrypt(&nonce(header), payload()).ok())?;
+        .find_map(|key| key.cipher.decrypt(&datagram_nonce(header), payload()).ok())?;
     let number = |at: usize| header[at..at + 8].try_into().ok().map(u64::from_be_bytes);
     let header = DatagramHeader {
         session: header[5..21].try_into().ok()?,
@@ -377,7 +385,7 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(1_700_000_000);
 
-    fn one(encryptor: &mut Encryptor, keys: &KeyRing, message: &[u8]) -> Vec<u8> {
+    fn seal_single(encryptor: &mut Encryptor, keys: &KeyRing, message: &[u8]) -> Vec<u8> {
         let mut datagrams = encryptor.seal(keys, NOW, message).unwrap();
         assert_eq!(datagrams.len(), 1);
         datagrams.remove(0)
@@ -386,8 +394,10 @@ mod tests {
     #[test]
     fn message_is_delivered_once_and_complete() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
-        let (short, long) = (SAFE_MESSAGE_BYTES_MAX, PART_BYTES_MAX);
+        let mut encryptor = Encryptor::new();
+        let mut decryptor = Decryptor::default();
+        let short = SAFE_MESSAGE_BYTES_MAX;
+        let long = PART_BYTES_MAX;
         for size in [0, 1, short, short + 1, long, long + 1, MESSAGE_BYTES_MAX] {
             let message: Vec<u8> = (0..size).map(|at| at as u8).collect();
             for (is_long, part_max, datagram_max) in [
@@ -402,6 +412,7 @@ mod tests {
                 let datagrams = datagrams.unwrap();
                 assert!(datagrams.iter().all(|one| one.len() <= datagram_max));
                 assert_eq!(datagrams.len(), size.div_ceil(part_max).max(1));
+
                 // The parts may be reordered.
                 let mut opened: Vec<_> = datagrams
                     .iter()
@@ -416,6 +427,7 @@ mod tests {
                 }
             }
         }
+
         assert_eq!(decryptor.incomplete(), 0);
         let too_long = vec![0; MESSAGE_BYTES_MAX + 1];
         assert!(encryptor.seal(&keys, NOW, &too_long).is_none());
@@ -424,9 +436,11 @@ mod tests {
     #[test]
     fn parts_of_different_messages_are_not_mixed() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
+        let mut encryptor = Encryptor::new();
+        let mut decryptor = Decryptor::default();
         let mut seal = |byte| encryptor.seal(&keys, NOW, &[byte; 3000]).unwrap();
-        let (one, two) = (seal(1), seal(2));
+        let one = seal(1);
+        let two = seal(2);
         let mut open = |datagram: &Vec<u8>| decryptor.open(&keys, NOW, datagram).unwrap();
         assert_eq!(
             [&one[0], &one[1], &two[2]].map(&mut open),
@@ -440,7 +454,8 @@ mod tests {
 
     #[test]
     fn keys_rotate_one_node_at_a_time() {
-        let (old, new) = (Key::generate(), Key::generate());
+        let old = Key::generate();
+        let new = Key::generate();
         let ring = |keys: &[&Key]| {
             let lines: Vec<_> = keys.iter().map(|key| key.to_text()).collect();
             KeyRing::parse(&lines.join("\n")).unwrap()
@@ -453,12 +468,12 @@ mod tests {
         ];
         for pair in stages.windows(2) {
             for (from, to) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
-                let datagram = one(&mut Encryptor::new(), from, b"hello");
+                let datagram = seal_single(&mut Encryptor::new(), from, b"hello");
                 let opened = Decryptor::default().open(to, NOW, &datagram);
                 assert_eq!(opened, Ok(Some(b"hello".to_vec())));
             }
         }
-        let datagram = one(&mut Encryptor::new(), &stages[0], b"hello");
+        let datagram = seal_single(&mut Encryptor::new(), &stages[0], b"hello");
         let opened = Decryptor::default().open(&stages[3], NOW, &datagram);
         assert_eq!(opened, Err(DatagramRejection::Unauthenticated));
     }
@@ -466,8 +481,9 @@ mod tests {
     #[test]
     fn clock_is_checked_only_for_new_sessions() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
-        let datagram = one(&mut encryptor, &keys, b"");
+        let mut encryptor = Encryptor::new();
+        let mut decryptor = Decryptor::default();
+        let datagram = seal_single(&mut encryptor, &keys, b"");
         let late = NOW + CLOCK_TOLERANCE + Duration::from_secs(1);
         let off = late - NOW;
         assert_eq!(
@@ -477,7 +493,7 @@ mod tests {
         assert!(decryptor.senders.is_empty());
         decryptor.open(&keys, NOW, &datagram).unwrap();
         // A clock step of five minutes does not disconnect a known sender.
-        let next = one(&mut encryptor, &keys, b"");
+        let next = seal_single(&mut encryptor, &keys, b"");
         let stepped = NOW + Duration::from_secs(300);
         assert!(decryptor.open(&keys, stepped, &next).is_ok());
     }
@@ -486,10 +502,10 @@ mod tests {
     fn least_recently_seen_session_is_evicted() {
         let keys = KeyRing::of(&Key::generate());
         let mut decryptor = Decryptor::default();
-        let first = one(&mut Encryptor::new(), &keys, b"");
+        let first = seal_single(&mut Encryptor::new(), &keys, b"");
         decryptor.open(&keys, NOW, &first).unwrap();
         for _ in 0..SESSIONS_MAX {
-            let datagram = one(&mut Encryptor::new(), &keys, b"");
+            let datagram = seal_single(&mut Encryptor::new(), &keys, b"");
             let later = NOW + Duration::from_secs(1);
             decryptor.open(&keys, later, &datagram).unwrap();
         }
@@ -507,7 +523,7 @@ mod tests {
         #[test]
         fn flipped_bit_fails_authentication(at in 0_usize..60, bit in 0_u8..8) {
             let keys = KeyRing::of(&Key::generate());
-            let mut datagram = one(&mut Encryptor::new(), &keys, b"hello");
+            let mut datagram = seal_single(&mut Encryptor::new(), &keys, b"hello");
             let at = at % datagram.len();
             datagram[at] ^= 1 << bit;
             let opened = Decryptor::default().open(&keys, NOW, &datagram);

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn parses_one_key_per_line() {
-        let (one, two) = (Key::generate(), Key::generate());
+        let one = Key::generate();
+        let two = Key::generate();
         let text = format!("# since May\n{}\n\n  {}  \n", one.to_text(), two.to_text());
         let ring = KeyRing::parse(&text).unwrap();
         let ids: Vec<_> = ring.keys.iter().map(|key| key.id).collect();

@@ -62,9 +62,11 @@ impl LivenessTracker {
         self.uptime += (now - self.updated_at).min(UPDATE_GAP_MAX);
         self.updated_at = now;
         let uptime = self.uptime;
+
         let states = chitchat.node_states();
         self.histories.retain(|id, _| states.contains_key(id));
         let live: HashSet<&ChitchatId> = chitchat.live_nodes().collect();
+
         let observe = |(id, state): (&'a ChitchatId, &'a NodeState)| {
             let history = self
                 .histories
@@ -79,6 +81,7 @@ impl LivenessTracker {
                 history.heartbeat = state.heartbeat();
                 history.last_heartbeat = uptime;
             }
+
             let is_live = live.contains(id);
             history.was_alive |= is_live;
             let is_recent = uptime < history.last_heartbeat + SILENCE_MAX;

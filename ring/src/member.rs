@@ -110,12 +110,12 @@ impl Member {
             gossip: id.gossip_advertise_addr,
             peer: parsed(value(PEER)),
             certificate: value(CERTIFICATE).and_then(read_hex),
-            state: state(node),
+            state: read_state(node),
             version: text(VERSION),
             configuration: text(CONFIGURATION),
             load: parsed(value(LOAD)).unwrap_or_default(),
             work: parsed(value(WORK)).unwrap_or_default(),
-            pins: pins(node),
+            pins: read_pins(node),
             claims: node
                 .key_values()
                 .filter_map(|(key, claim)| {
@@ -129,19 +129,19 @@ impl Member {
 }
 
 /// The lifecycle state that a member has published.
-pub(crate) fn state(node: &NodeState) -> State {
+pub(crate) fn read_state(node: &NodeState) -> State {
     let state = node.get(STATE).and_then(|text| text.parse().ok());
     state.unwrap_or_default()
 }
 
 /// The pins that a member has published.
-pub(crate) fn pins(node: &NodeState) -> Pins {
+pub(crate) fn read_pins(node: &NodeState) -> Pins {
     let text = node.get(PINS).filter(|text| text.len() <= PINS_BYTES_MAX);
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 /// The handover report that a member has published.
-pub(crate) fn handover(node: &NodeState) -> Option<&str> {
+pub(crate) fn read_handover(node: &NodeState) -> Option<&str> {
     let text = node.get(HANDOVER);
     text.filter(|text| text.len() <= HANDOVER_BYTES_MAX)
 }
@@ -188,7 +188,7 @@ impl FromStr for KeyChecksum {
 }
 
 /// Formats a hash in hexadecimal.
-pub(crate) fn hex(hash: &[u8; 32]) -> String {
+pub(crate) fn format_hex(hash: &[u8; 32]) -> String {
     HEXLOWER_PERMISSIVE.encode(hash)
 }
 
@@ -234,9 +234,9 @@ impl FromStr for Load {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (owed, memory) = text.split_once(' ').ok_or(())?;
+        let (pending, memory) = text.split_once(' ').ok_or(())?;
         Ok(Self {
-            owed_bytes: owed.parse().map_err(drop)?,
+            owed_bytes: pending.parse().map_err(drop)?,
             memory_percent: memory.parse().map_err(drop)?,
         })
     }
@@ -246,13 +246,13 @@ impl FromStr for Load {
 mod tests {
     use super::*;
 
-    fn id() -> ChitchatId {
+    fn test_id() -> ChitchatId {
         ChitchatId::new("a".to_owned(), 7, ([127, 0, 0, 1], 7946).into())
     }
 
     #[test]
     fn parses_state_and_ignores_invalid_values() {
-        let id = id();
+        let id = test_id();
         let mut state = NodeState::for_test();
         let nothing = Member::read(&id, &state);
         assert_eq!((nothing.state, nothing.peer), (State::Joining, None));
@@ -263,7 +263,7 @@ mod tests {
         state.set(STATE, State::Active);
         state.set(PEER, "127.0.0.1:4320");
         let hash = std::array::from_fn(|at| at as u8);
-        state.set(CERTIFICATE, hex(&hash));
+        state.set(CERTIFICATE, format_hex(&hash));
         state.set(LOAD, load);
         state.set(VERSION, "x".repeat(VALUE_BYTES_MAX + 1));
         let member = Member::read(&id, &state);
@@ -289,12 +289,12 @@ mod tests {
         let parts = [some, others].map(|keys| KeyChecksum::of(keys.iter().copied()));
         assert_eq!(parts[0].and(parts[1]), all);
         // One duplicate and one missing key are detected although the count matches.
-        let wrong = KeyChecksum::of(keys[1..].iter().chain(&keys[1..2]).copied());
-        assert!(wrong.keys == all.keys && wrong != all);
+        let different = KeyChecksum::of(keys[1..].iter().chain(&keys[1..2]).copied());
+        assert!(different.keys == all.keys && different != all);
         let mut state = NodeState::for_test();
         state.set(format!("{CLAIM}a.b"), all);
         state.set(format!("{CLAIM}c.d"), "rubbish");
-        let id = id();
+        let id = test_id();
         let claims = Member::read(&id, &state).claims;
         assert_eq!(claims, BTreeMap::from([("a.b".to_owned(), all)]));
     }

@@ -69,7 +69,9 @@ mod tests {
         fn accepts_exactly_the_new_numbers_in_the_window(
             numbers in prop::collection::vec(0_u64..600, 1..400)
         ) {
-            let (mut window, mut taken, mut highest) = (ReplayWindow::default(), HashSet::new(), 0);
+            let mut window = ReplayWindow::default();
+            let mut taken = HashSet::new();
+            let mut highest = 0;
             for number in numbers {
                 let expected = !taken.contains(&number) && number + WIDTH > highest;
                 prop_assert_eq!(window.insert(number), expected);

@@ -63,7 +63,7 @@ const MIXED: SliceOwners = SliceOwners {
 /// A virtual node.
 #[derive(Clone, Copy, Debug)]
 struct VirtualNode {
-    place: u64,
+    position: u64,
     member: u32,
 }
 
@@ -129,12 +129,12 @@ impl Ring {
         let mut points = Vec::with_capacity(members.len() * VIRTUAL_NODES as usize);
         for (member, name) in (0..).zip(&members) {
             points.extend((0..VIRTUAL_NODES).map(|number| {
-                let place = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
-                VirtualNode { place, member }
+                let position = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
+                VirtualNode { position, member }
             }));
         }
-        points.sort_unstable_by_key(|point| (point.place, point.member));
-        let slices = slices(&points);
+        points.sort_unstable_by_key(|point| (point.position, point.member));
+        let slices = build_lookup_table(&points);
         // `add` would sort the whole ring for every point.
         let mut ring = HashRing::with_hasher(BuildHasherDefault::default());
         ring.batch_add(points);
@@ -150,13 +150,13 @@ impl Ring {
     /// Applies pins. Pins to names that are not members have no effect.
     #[must_use]
     pub fn pinning(mut self, pins: &Pins) -> Self {
-        let of = |owner: &str| {
+        let member_index = |owner: &str| {
             let found = self.members.binary_search_by(|name| (**name).cmp(owner));
             found.ok()
         };
         let pinned = pins
             .iter()
-            .filter_map(|(key, owner)| Some((key, of(owner)?)));
+            .filter_map(|(key, owner)| Some((key, member_index(owner)?)));
         let pinned: Arc<[_]> = pinned.collect();
         for (key, _) in pinned.iter() {
             Arc::make_mut(&mut self.slices)[key.slice()] = MIXED;
@@ -185,7 +185,8 @@ impl Ring {
 
     /// The owner of a key as an index into [`Ring::members`].
     pub fn owner_index(&self, key: RingKey) -> Option<usize> {
-        let (slice, offset) = (self.slices[key.slice()], key.offset());
+        let slice = self.slices[key.slice()];
+        let offset = key.offset();
         let owner = if offset < slice.boundary {
             slice.before
         } else {
@@ -205,7 +206,7 @@ impl Ring {
 }
 
 /// Builds the lookup table from sorted points.
-fn slices(points: &[VirtualNode]) -> Arc<[SliceOwners]> {
+fn build_lookup_table(points: &[VirtualNode]) -> Arc<[SliceOwners]> {
     let owner = |index: usize| {
         // The ring wraps around.
         let point = points.get(index).or(points.first());
@@ -218,13 +219,13 @@ fn slices(points: &[VirtualNode]) -> Arc<[SliceOwners]> {
         let first = next;
         while points
             .get(next)
-            .is_some_and(|point| RingKey(point.place).slice() == slice)
+            .is_some_and(|point| RingKey(point.position).slice() == slice)
         {
             next += 1;
         }
         let boundary = match &points[first..next] {
             [] => 0,
-            [only] => RingKey(only.place).offset(),
+            [only] => RingKey(only.position).offset(),
             _ => return MIXED,
         };
         SliceOwners {
@@ -246,7 +247,7 @@ impl PartialEq for Ring {
 
 impl Hash for VirtualNode {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.place);
+        state.write_u64(self.position);
     }
 }
 
@@ -260,8 +261,8 @@ impl Hasher for IdentityHasher {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
 
-    fn write_u64(&mut self, place: u64) {
-        self.0 = place;
+    fn write_u64(&mut self, position: u64) {
+        self.0 = position;
     }
 }
 
@@ -271,21 +272,21 @@ mod tests {
 
     use super::*;
 
-    fn names(count: usize) -> Vec<String> {
+    fn member_names(count: usize) -> Vec<String> {
         (0..count)
             .map(|number| format!("corten-{number}"))
             .collect()
     }
 
-    fn keys(count: u64) -> impl Iterator<Item = RingKey> {
+    fn numbered_keys(count: u64) -> impl Iterator<Item = RingKey> {
         (0..count).map(|number| RingKey::of(&number.to_be_bytes()))
     }
 
     #[test]
     fn empty_ring_has_no_owner() {
-        assert_eq!(Ring::new(names(0)).owner(RingKey::of(b"key")), None);
+        assert_eq!(Ring::new(member_names(0)).owner(RingKey::of(b"key")), None);
         assert_eq!(
-            Ring::new(names(1)).owner(RingKey::of(b"key")),
+            Ring::new(member_names(1)).owner(RingKey::of(b"key")),
             Some("corten-0")
         );
     }
@@ -293,7 +294,7 @@ mod tests {
     /// Owners are part of the protocol between nodes of different versions.
     #[test]
     fn owners_stay_the_same_in_every_version() {
-        let ring = Ring::new(names(5));
+        let ring = Ring::new(member_names(5));
         let owners: Vec<_> = ["a", "b", "target", "trace", ""]
             .iter()
             .map(|key| ring.owner_index(RingKey::of(key.as_bytes())).unwrap())
@@ -304,16 +305,17 @@ mod tests {
     #[test]
     fn lookup_table_agrees_with_the_ring() {
         for members in [1, 2, 3, 40] {
-            let ring = Ring::new(names(members));
-            let noted = ring.slices.iter().filter(|slice| slice.after != UNKNOWN);
-            assert!(noted.count() > 0);
+            let ring = Ring::new(member_names(members));
+            let resolved = ring.slices.iter().filter(|slice| slice.after != UNKNOWN);
+            assert!(resolved.count() > 0);
             let edges = [0, 1, u64::MAX, 1 << (u64::BITS - SLICES)].map(RingKey::from_hash);
             let name = ring.members()[0].as_bytes();
             let around_points = (0..1000).flat_map(|number| {
-                let place = xxh3_64_with_seed(name, number);
-                [-(1 << 32), -1, 0, 1, 1 << 32].map(|step| RingKey(place.wrapping_add_signed(step)))
+                let position = xxh3_64_with_seed(name, number);
+                [-(1 << 32), -1, 0, 1, 1 << 32]
+                    .map(|step| RingKey(position.wrapping_add_signed(step)))
             });
-            for key in keys(20_000).chain(edges).chain(around_points) {
+            for key in numbered_keys(20_000).chain(edges).chain(around_points) {
                 assert_eq!(ring.owner_index(key), ring.home(key));
             }
         }
@@ -323,22 +325,20 @@ mod tests {
     fn pins_apply_only_to_current_members() {
         let pins: Pins = format!(
             "1\n{}, corten-1\n{}, corten-9",
-            keys(1).next().unwrap(),
+            numbered_keys(1).next().unwrap(),
             RingKey::of(b"x")
         )
         .parse()
         .unwrap();
         for members in [1, 2, 3, 10] {
-            let (plain, ring) = (
-                Ring::new(names(members)),
-                Ring::new(names(members)).pinning(&pins),
-            );
+            let plain = Ring::new(member_names(members));
+            let ring = Ring::new(member_names(members)).pinning(&pins);
             assert_ne!(plain, ring);
             let owner = |key| ring.owner(key).unwrap();
-            let pinned = keys(1).next().unwrap();
+            let pinned = numbered_keys(1).next().unwrap();
             assert_eq!(owner(pinned) == "corten-1", members > 1);
             assert_eq!(owner(RingKey::of(b"x")) == "corten-9", members > 9);
-            for key in keys(10_000).skip(1) {
+            for key in numbered_keys(10_000).skip(1) {
                 assert_eq!(ring.owner(key), plain.owner(key));
             }
         }
@@ -348,9 +348,9 @@ mod tests {
     fn shares_are_even_within_five_percent() {
         const KEYS: u64 = 200_000;
         for members in [2, 3, 5, 10, 20] {
-            let ring = Ring::new(names(members));
+            let ring = Ring::new(member_names(members));
             let mut owned = vec![0_u64; members];
-            for key in keys(KEYS) {
+            for key in numbered_keys(KEYS) {
                 owned[ring.owner_index(key).unwrap()] += 1;
             }
             let mean = KEYS as f64 / members as f64;
@@ -373,7 +373,7 @@ mod tests {
             }
         };
         for (targets, usual, rare) in [(2000_u64, 1.35, 1.7), (20_000, 1.15, 1.25)] {
-            let ring = Ring::new(names(5));
+            let ring = Ring::new(member_names(5));
             let busiest = |component: u64| {
                 let mut loads = [0_u64; 5];
                 for target in 0..targets {
@@ -385,7 +385,8 @@ mod tests {
             };
             let mut found: Vec<f64> = (0..40).map(busiest).collect();
             found.sort_by(f64::total_cmp);
-            let (median, worst) = (found[20], found[38]);
+            let median = found[20];
+            let worst = found[38];
             println!(
                 "{targets} targets: the busiest of 5 has {median:.2} times the mean load, \
                  rarely {worst:.2}"
@@ -398,10 +399,11 @@ mod tests {
     fn join_moves_only_the_new_members_share() {
         const KEYS: u64 = 100_000;
         for members in [1, 3, 5, 20] {
-            let (old, new) = (Ring::new(names(members)), Ring::new(names(members + 1)));
+            let old = Ring::new(member_names(members));
+            let new = Ring::new(member_names(members + 1));
             let newcomer = format!("corten-{members}");
             let mut moved = 0;
-            for key in keys(KEYS) {
+            for key in numbered_keys(KEYS) {
                 if old.owner(key) != new.owner(key) {
                     assert_eq!(new.owner(key), Some(&*newcomer));
                     moved += 1;
@@ -415,7 +417,7 @@ mod tests {
     /// The specification of ownership, written without hashring: the first point at or after the key.
     #[test]
     fn owner_is_the_next_virtual_node() {
-        let mut members = names(12);
+        let mut members = member_names(12);
         members.sort();
         let mut points = std::collections::BTreeMap::new();
         for name in &members {
@@ -427,12 +429,12 @@ mod tests {
         let edges = points
             .keys()
             .step_by(50)
-            .flat_map(|place| [place - 1, *place, place + 1]);
-        let places = keys(10_000).map(RingKey::place).chain(edges);
-        for place in places.chain([0, u64::MAX]) {
-            let next = points.range(place..).next().or(points.first_key_value());
+            .flat_map(|position| [position - 1, *position, position + 1]);
+        let positions = numbered_keys(10_000).map(RingKey::place).chain(edges);
+        for position in positions.chain([0, u64::MAX]) {
+            let next = points.range(position..).next().or(points.first_key_value());
             let expected = next.map(|(_, name)| *name);
-            assert_eq!(ring.owner(RingKey::from_hash(place)), expected);
+            assert_eq!(ring.owner(RingKey::from_hash(position)), expected);
         }
     }
 

@@ -77,8 +77,12 @@ impl GossipSupervisor {
         transport: InboundFilter,
         values: Vec<(String, String)>,
     ) -> anyhow::Result<Self> {
-        let handle =
-            spawn_chitchat(config(&options, clock_generation()), values, &transport).await?;
+        let handle = spawn_chitchat(
+            chitchat_config(&options, clock_generation()),
+            values,
+            &transport,
+        )
+        .await?;
         Ok(Self {
             options,
             transport,
@@ -152,7 +156,7 @@ impl GossipSupervisor {
             .key_values()
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        let config = config(&self.options, generation);
+        let config = chitchat_config(&self.options, generation);
         *handle = spawn_chitchat(config, values, &self.transport).await?;
         let mut current = handle.chitchat().lock_owned().await;
         copy_live_peers(&previous, &mut current);
@@ -214,7 +218,7 @@ fn copy_live_peers(from: &Chitchat, to: &mut Chitchat) {
     }
 }
 
-fn config(options: &Options, generation: u64) -> ChitchatConfig {
+fn chitchat_config(options: &Options, generation: u64) -> ChitchatConfig {
     let advertise = options.advertise.unwrap_or(options.listen);
     ChitchatConfig {
         chitchat_id: ChitchatId::new(options.name.clone(), generation, advertise),

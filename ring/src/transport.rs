@@ -154,7 +154,7 @@ impl EncryptedUdp {
 #[async_trait]
 impl Transport for EncryptedUdp {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let socket = bind(address)
+        let socket = bind_socket(address)
             .with_context(|| format!("cannot listen for gossip on {address} (UDP)"))?;
         Ok(Box::new(EncryptedSocket {
             shared: self.shared.clone(),
@@ -172,7 +172,7 @@ impl Transport for EncryptedUdp {
 }
 
 /// Binds a UDP socket. `[::]` also accepts IPv4, regardless of the system default.
-fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+fn bind_socket(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
@@ -197,11 +197,13 @@ impl EncryptedSocket {
     /// Processes the datagram in the buffer, and returns the message that it completes, if any.
     fn accept(&mut self, length: usize, from: SocketAddr) -> Option<ChitchatMessage> {
         let metrics = &self.shared.metrics;
-        add(&metrics.received_bytes, length);
-        add(&metrics.received_datagrams, 1);
+        add_count(&metrics.received_bytes, length);
+        add_count(&metrics.received_datagrams, 1);
         let before = self.decryptor.incomplete();
         let datagram = &self.buffer[..length];
-        let plaintext = self.decryptor.open(&self.shared.keys(), clock(), datagram);
+        let plaintext = self
+            .decryptor
+            .open(&self.shared.keys(), unix_time(), datagram);
         let abandoned = self.decryptor.incomplete() - before;
         metrics.incomplete.fetch_add(abandoned, Ordering::Relaxed);
 
@@ -216,7 +218,7 @@ impl EncryptedSocket {
             let skews = self.shared.skews.lock();
             skews
                 .unwrap_or_else(PoisonError::into_inner)
-                .record(from, sender_clock, clock());
+                .record(from, sender_clock, unix_time());
             if is_skewed {
                 self.introduce(from, sender_clock, length == EMPTY_DATAGRAM_BYTES);
             }
@@ -250,7 +252,7 @@ impl EncryptedSocket {
         // The member may know this socket's session already, and would then not reject it.
         let keys = self.shared.keys();
         let request = (!is_reply)
-            .then(|| Encryptor::new().seal(&keys, clock(), &[]))
+            .then(|| Encryptor::new().seal(&keys, unix_time(), &[]))
             .flatten();
         let proof = self.encryptor.seal(&keys, member_clock, &[]);
         for datagram in request.into_iter().chain(proof).flatten() {
@@ -259,7 +261,7 @@ impl EncryptedSocket {
                 .try_send_to(&datagram, self.socket_address(member))
                 .is_err()
             {
-                add(&self.shared.metrics.failed, 1);
+                add_count(&self.shared.metrics.failed, 1);
             }
         }
     }
@@ -279,7 +281,7 @@ impl EncryptedSocket {
             DatagramRejection::Clock { .. } => &metrics.clock,
             DatagramRejection::Malformed => &metrics.malformed,
         };
-        add(counter, 1);
+        add_count(counter, 1);
         let kind = std::mem::discriminant(&reason);
         let warned_at = self.warned_at.get(&kind);
         // Healthy networks duplicate a datagram now and then.
@@ -296,16 +298,16 @@ impl EncryptedSocket {
         let datagrams = {
             let keys = self.shared.keys();
             if message.is_legacy {
-                self.encryptor.seal_long(&keys, clock(), &message.bytes)
+                self.encryptor.seal_long(&keys, unix_time(), &message.bytes)
             } else {
-                self.encryptor.seal(&keys, clock(), &message.bytes)
+                self.encryptor.seal(&keys, unix_time(), &message.bytes)
             }
         };
         let to = self.socket_address(to);
         for datagram in datagrams.context("the gossip message is too large")? {
             self.socket.send_to(&datagram, to).await?;
-            add(&self.shared.metrics.sent_bytes, datagram.len());
-            add(&self.shared.metrics.sent_datagrams, 1);
+            add_count(&self.shared.metrics.sent_bytes, datagram.len());
+            add_count(&self.shared.metrics.sent_datagrams, 1);
         }
         Ok(())
     }
@@ -316,7 +318,7 @@ impl Socket for EncryptedSocket {
     /// Counts a failure instead of returning it: chitchat would log a warning in every round.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         if let Err(error) = self.transmit(to, message).await {
-            add(&self.shared.metrics.failed, 1);
+            add_count(&self.shared.metrics.failed, 1);
             tracing::debug!(%to, "failed to send gossip: {error:#}");
         }
         Ok(())
@@ -356,12 +358,12 @@ fn is_transient(error: &io::Error) -> bool {
     )
 }
 
-fn add(counter: &AtomicU64, amount: usize) {
+fn add_count(counter: &AtomicU64, amount: usize) {
     counter.fetch_add(amount as u64, Ordering::Relaxed);
 }
 
 /// The time since the Unix epoch.
-fn clock() -> Duration {
+fn unix_time() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()

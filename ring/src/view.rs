@@ -63,11 +63,13 @@ impl View {
             superseded: false,
             left_out: 0,
         };
+
         // The order decides which members are excluded, so it must be the same on every node.
         processes.sort_unstable_by_key(|process| process.id);
         for process in &processes {
             view.update_handover(process);
         }
+
         let (alive, dead): (Vec<_>, Vec<_>) =
             processes.into_iter().partition(|process| process.is_alive);
         for generations in alive.chunk_by(|one, next| one.id.node_id == next.id.node_id) {
@@ -77,16 +79,18 @@ impl View {
                 view.left_out += 1;
             }
         }
+
         // The newest generation of a name determines whether it left or failed.
         let now = Instant::now();
         for process in dead {
             let name: &str = &process.id.node_id;
-            if member::state(process.state) == State::Leaving {
+            if member::read_state(process.state) == State::Leaving {
                 missing.remove(name);
             } else if process.was_alive {
                 missing.insert(name.to_owned(), now);
             }
         }
+
         missing
             .retain(|name, at| now - *at < MISSING_RETENTION && !view.members.contains_key(name));
         if missing.len() > MISSING_MAX {
@@ -102,11 +106,11 @@ impl View {
     /// Replaces the report of an earlier process with the same name, once this one has published its
     /// own. The report of a process that crashed is out of date.
     fn update_handover(&mut self, process: &MemberObservation<'_>) {
-        let Some(report) = member::handover(process.state) else {
+        let Some(report) = member::read_handover(process.state) else {
             return;
         };
         let name: &str = &process.id.node_id;
-        if process.is_alive || member::state(process.state) == State::Leaving {
+        if process.is_alive || member::read_state(process.state) == State::Leaving {
             let report = (process.id.generation_id, report.to_owned());
             self.handovers.insert(name.to_owned(), report);
         } else if process.was_alive {
@@ -283,7 +287,7 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(60);
 
-    fn node(name: &str, generation: u64, state: State) -> Node {
+    fn test_node(name: &str, generation: u64, state: State) -> Node {
         let mut values = NodeState::for_test();
         values.set(STATE, state);
         values.set(CONFIGURATION, "same");
@@ -317,20 +321,20 @@ mod tests {
         View::new(me, alive.chain(dead).collect(), missing)
     }
 
-    fn view(alive: &[Node], silent: &[Node]) -> View {
-        let me = node("a", 1, State::Active).0;
+    fn build_view(alive: &[Node], silent: &[Node]) -> View {
+        let me = test_node("a", 1, State::Active).0;
         seen_by(&me, alive, silent, &mut MissingMembers::new())
     }
 
     #[test]
     fn handover_report_outlasts_a_restart_but_not_a_crash() {
         let reporting = |generation, state, report: &str| {
-            let (id, mut values) = node("b", generation, state);
+            let (id, mut values) = test_node("b", generation, state);
             values.set(HANDOVER, report);
             (id, values)
         };
         let report = |alive: &[Node], dead: &[Node]| {
-            let view = view(alive, dead);
+            let view = build_view(alive, dead);
             view.handovers()
                 .next()
                 .map(|(_, text, is_member)| (text.to_owned(), is_member))
@@ -338,7 +342,7 @@ mod tests {
         let left = [reporting(1, State::Leaving, "old")];
         let back = [reporting(2, State::Active, "new")];
         assert_eq!(report(&[], &left).unwrap(), ("old".to_owned(), false));
-        let starting = [node("b", 2, State::Joining)];
+        let starting = [test_node("b", 2, State::Joining)];
         assert_eq!(report(&starting, &left).unwrap(), ("old".to_owned(), false));
         assert_eq!(report(&back, &left).unwrap(), ("new".to_owned(), true));
         assert_eq!(report(&[], &[left, back].concat()), None);
@@ -346,12 +350,12 @@ mod tests {
 
     #[test]
     fn only_active_members_own_keys() {
-        let view = view(
+        let view = build_view(
             &[
-                node("a", 1, State::Active),
-                node("b", 1, State::Joining),
-                node("c", 1, State::Leaving),
-                node("d", 1, State::Active),
+                test_node("a", 1, State::Active),
+                test_node("b", 1, State::Joining),
+                test_node("c", 1, State::Leaving),
+                test_node("d", 1, State::Active),
             ],
             &[],
         );
@@ -365,7 +369,7 @@ mod tests {
     fn first_member_balances_and_newest_pins_win() {
         let key = RingKey::of(b"heavy");
         let member = |name, state, pins: String, work: String| {
-            let (id, mut values) = node(name, 1, state);
+            let (id, mut values) = test_node(name, 1, state);
             values.set(PINS, pins);
             values.set(WORK, work);
             (id, values)
@@ -388,19 +392,22 @@ mod tests {
                 member("d", State::Active, "rubbish".to_owned(), "10".to_owned()),
             ]
         };
-        let of = |me: usize, owner| {
+        let view_from = |me: usize, owner| {
             let members = members(owner);
             seen_by(&members[me].0, &members, &[], &mut MissingMembers::new())
         };
-        assert_eq!(of(0, "c").ring().owner(key), Some("c"));
-        let tells = [0, 1, 2, 3].map(|me| of(me, "c").publishes_pins());
-        assert_eq!(tells, [false, true, true, false]);
-        let balances = [0, 1, 2, 3].map(|me| of(me, "c").is_balancer());
+
+        assert_eq!(view_from(0, "c").ring().owner(key), Some("c"));
+        let publishes = [0, 1, 2, 3].map(|me| view_from(me, "c").publishes_pins());
+        assert_eq!(publishes, [false, true, true, false]);
+        let balances = [0, 1, 2, 3].map(|me| view_from(me, "c").is_balancer());
         assert_eq!(balances, [false, true, false, false]);
+
         // The key has already moved off b, the overloaded member.
-        assert_eq!(of(0, "c").improved_pins(), None);
-        let better = of(0, "b").improved_pins().unwrap();
-        assert!(better > *of(0, "b").pins());
+        assert_eq!(view_from(0, "c").improved_pins(), None);
+        let better = view_from(0, "b").improved_pins().unwrap();
+        assert!(better > *view_from(0, "b").pins());
+
         // Another version may not support pins.
         let mut members = members("b");
         members[3].1.set(VERSION, "0.0.1");
@@ -410,11 +417,11 @@ mod tests {
 
     #[test]
     fn newest_generation_wins() {
-        let restarted = view(
+        let restarted = build_view(
             &[
-                node("a", 1, State::Active),
-                node("b", 3, State::Active),
-                node("b", 2, State::Active),
+                test_node("a", 1, State::Active),
+                test_node("b", 3, State::Active),
+                test_node("b", 2, State::Active),
             ],
             &[],
         );
@@ -424,14 +431,20 @@ mod tests {
         );
         assert_eq!(restarted.conflicts(), ["b"]);
         assert!(!restarted.is_superseded());
-        let me_too = view(
-            &[node("a", 1, State::Active), node("a", 2, State::Active)],
+        let me_too = build_view(
+            &[
+                test_node("a", 1, State::Active),
+                test_node("a", 2, State::Active),
+            ],
             &[],
         );
         assert!(me_too.is_superseded());
         // A second process started by mistake is refused before it becomes active.
-        let by_mistake = view(
-            &[node("a", 1, State::Active), node("a", 2, State::Joining)],
+        let by_mistake = build_view(
+            &[
+                test_node("a", 1, State::Active),
+                test_node("a", 2, State::Joining),
+            ],
             &[],
         );
         assert!(!by_mistake.is_superseded());
@@ -440,13 +453,16 @@ mod tests {
 
     #[test]
     fn recently_crashed_process_is_not_a_conflict() {
-        let nodes = [node("b", 2, State::Active), node("b", 3, State::Active)];
+        let nodes = [
+            test_node("b", 2, State::Active),
+            test_node("b", 3, State::Active),
+        ];
         let conflicts = |first_seen| {
             let processes = nodes.iter().map(|node| MemberObservation {
                 first_seen,
                 ..observe(node, true)
             });
-            let me = node("a", 1, State::Active).0;
+            let me = test_node("a", 1, State::Active).0;
             View::new(&me, processes.collect(), &mut MissingMembers::new()).conflicts
         };
         assert_eq!(conflicts(NOW), Vec::<String>::new());
@@ -455,7 +471,8 @@ mod tests {
 
     #[test]
     fn member_that_was_never_alive_is_not_missing() {
-        let (me, new) = (node("a", 1, State::Active), node("b", 1, State::Joining));
+        let me = test_node("a", 1, State::Active);
+        let new = test_node("b", 1, State::Joining);
         let new = MemberObservation {
             was_alive: false,
             ..observe(&new, false)
@@ -471,50 +488,50 @@ mod tests {
     #[test]
     fn members_above_the_limit_are_counted() {
         let name = |number| format!("member-{number:04}");
-        let nodes = (0..MEMBERS_MAX + 3).map(|number| node(&name(number), 1, State::Active));
-        let view = view(&nodes.collect::<Vec<_>>(), &[]);
+        let nodes = (0..MEMBERS_MAX + 3).map(|number| test_node(&name(number), 1, State::Active));
+        let view = build_view(&nodes.collect::<Vec<_>>(), &[]);
         assert_eq!((view.members().count(), view.left_out()), (MEMBERS_MAX, 3));
         assert!(view.member(&name(MEMBERS_MAX)).is_none());
     }
 
     #[test]
     fn minority_is_detected() {
-        let alive = [node("a", 1, State::Active)];
+        let alive = [test_node("a", 1, State::Active)];
         let gone = |names: &[&str], state| -> Vec<_> {
-            names.iter().map(|name| node(name, 1, state)).collect()
+            names.iter().map(|name| test_node(name, 1, state)).collect()
         };
-        assert!(!view(&alive, &[]).is_minority());
-        assert!(view(&alive, &gone(&["b", "c"], State::Active)).is_minority());
+        assert!(!build_view(&alive, &[]).is_minority());
+        assert!(build_view(&alive, &gone(&["b", "c"], State::Active)).is_minority());
         // With two members, neither half has a quorum.
-        assert!(view(&alive, &gone(&["b"], State::Active)).is_minority());
-        assert!(!view(&alive, &gone(&["b", "c"], State::Leaving)).is_minority());
+        assert!(build_view(&alive, &gone(&["b"], State::Active)).is_minority());
+        assert!(!build_view(&alive, &gone(&["b", "c"], State::Leaving)).is_minority());
         // A member that has restarted is not missing.
-        assert!(!view(&alive, &gone(&["a"], State::Active)).is_minority());
+        assert!(!build_view(&alive, &gone(&["a"], State::Active)).is_minority());
     }
 
     #[test]
     fn member_is_missing_until_it_returns_or_leaves() {
-        let me = node("a", 1, State::Active);
+        let me = test_node("a", 1, State::Active);
         let mut missed = MissingMembers::new();
         let mut missing = |alive: &[Node], silent: &[Node]| {
             let alive: Vec<Node> = alive.iter().chain([&me]).cloned().collect();
             let view = seen_by(&me.0, &alive, silent, &mut missed);
             view.missing().join(" ")
         };
-        let dead = ["b", "c"].map(|name| node(name, 1, State::Active));
+        let dead = ["b", "c"].map(|name| test_node(name, 1, State::Active));
         assert_eq!(missing(&[], &dead), "b c");
         assert_eq!(missing(&[], &[]), "b c", "chitchat has removed them");
-        assert_eq!(missing(&[node("b", 2, State::Active)], &[]), "c");
+        assert_eq!(missing(&[test_node("b", 2, State::Active)], &[]), "c");
         // It crashed once, and left after its next start.
         let [_, died] = dead;
-        assert_eq!(missing(&[], &[node("c", 2, State::Leaving), died]), "");
+        assert_eq!(missing(&[], &[test_node("c", 2, State::Leaving), died]), "");
     }
 
     #[test]
     fn differing_configurations_are_reported() {
-        let mut other = node("b", 1, State::Active);
+        let mut other = test_node("b", 1, State::Active);
         other.1.set(CONFIGURATION, "another");
-        let view = view(&[node("a", 1, State::Active), other], &[]);
+        let view = build_view(&[test_node("a", 1, State::Active), other], &[]);
         assert_eq!(view.disagreeing_configurations(), ["another", "same"]);
     }
 }

@@ -35,7 +35,7 @@ async fn free_address() -> SocketAddr {
     panic!("no free UDP port from {first} on");
 }
 
-fn options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Options {
+fn member_options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Options {
     Options {
         cluster: "test".to_owned(),
         name: name.to_owned(),
@@ -48,14 +48,18 @@ fn options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Options {
     }
 }
 
-async fn until(cluster: &Cluster, what: &str, is_so: impl Fn(&View) -> bool) -> Arc<View> {
+async fn wait_for_view(
+    cluster: &Cluster,
+    description: &str,
+    condition: impl Fn(&View) -> bool,
+) -> Arc<View> {
     let mut views = cluster.views();
-    let view = tokio::time::timeout(WAIT_TIMEOUT, views.wait_for(|view| is_so(view))).await;
-    let view = view.unwrap_or_else(|_| panic!("not within {WAIT_TIMEOUT:?}: {what}"));
+    let view = tokio::time::timeout(WAIT_TIMEOUT, views.wait_for(|view| condition(view))).await;
+    let view = view.unwrap_or_else(|_| panic!("not within {WAIT_TIMEOUT:?}: {description}"));
     view.unwrap().clone()
 }
 
-fn names(view: &View) -> Vec<&str> {
+fn member_names(view: &View) -> Vec<&str> {
     view.members().map(|member| &*member.name).collect()
 }
 
@@ -63,24 +67,26 @@ fn names(view: &View) -> Vec<&str> {
 async fn members_join_agree_on_owners_and_leave() {
     let keys = KeyRing::of(&Key::generate());
     let transports = [EncryptedUdp::new(keys.clone()), EncryptedUdp::new(keys)];
-    let (one, two) = (free_address().await, free_address().await);
+    let one = free_address().await;
+    let two = free_address().await;
     let (a, b) = tokio::join!(
-        Cluster::join(options("a", one, &[two]), &transports[0]),
-        Cluster::join(options("b", two, &[one]), &transports[1]),
+        Cluster::join(member_options("a", one, &[two]), &transports[0]),
+        Cluster::join(member_options("b", two, &[one]), &transports[1]),
     );
-    let (a, b) = (a.unwrap(), b.unwrap());
-    until(&a, "a sees b", |view| names(view) == ["a", "b"]).await;
+    let a = a.unwrap();
+    let b = b.unwrap();
+    wait_for_view(&a, "a sees b", |view| member_names(view) == ["a", "b"]).await;
     a.set_state(State::Active).await;
     b.set_state(State::Active).await;
     let both = |view: &View| view.active().count() == 2;
     let seen = (
-        until(&a, "both active", both).await,
-        until(&b, "both active", both).await,
+        wait_for_view(&a, "both active", both).await,
+        wait_for_view(&b, "both active", both).await,
     );
     assert_eq!(seen.0.ring(), seen.1.ring());
     assert_eq!(seen.0.ring().members(), ["a", "b"]);
     b.leave().await;
-    let alone = until(&a, "b has left", |view| view.active().count() == 1).await;
+    let alone = wait_for_view(&a, "b has left", |view| view.active().count() == 1).await;
     assert!(!alone.is_minority());
     // No datagram was dropped.
     let counts = transports[0].counts();
@@ -91,37 +97,38 @@ async fn members_join_agree_on_owners_and_leave() {
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicate_name_is_refused() {
     let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
-    let (one, two) = (free_address().await, free_address().await);
-    let _a = Cluster::join(options("a", one, &[]), &transport)
+    let one = free_address().await;
+    let two = free_address().await;
+    let _a = Cluster::join(member_options("a", one, &[]), &transport)
         .await
         .unwrap();
-    let refused = Cluster::join(options("a", two, &[one]), &transport).await;
+    let refused = Cluster::join(member_options("a", two, &[one]), &transport).await;
     let name = "a".to_owned();
     assert_eq!(
         refused.unwrap_err(),
         Error::DuplicateName { name, other: one }
     );
     let long = "x".repeat(ring::NAME_BYTES_MAX + 1);
-    let refused = Cluster::join(options(&long, two, &[one]), &transport).await;
+    let refused = Cluster::join(member_options(&long, two, &[one]), &transport).await;
     assert_eq!(refused.unwrap_err(), Error::LongName(long.len()));
-    let taken = Cluster::join(options("b", one, &[]), &transport).await;
+    let taken = Cluster::join(member_options("b", one, &[]), &transport).await;
     assert!(matches!(taken, Err(Error::Listen(reason)) if reason.contains(&one.to_string())));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_another_key_cannot_join() {
-    let (ours, theirs) = (
-        EncryptedUdp::new(KeyRing::of(&Key::generate())),
-        EncryptedUdp::new(KeyRing::of(&Key::generate())),
-    );
-    let (one, two) = (free_address().await, free_address().await);
+    let ours = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let theirs = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let one = free_address().await;
+    let two = free_address().await;
     let (a, b) = tokio::join!(
-        Cluster::join(options("a", one, &[two]), &ours),
-        Cluster::join(options("b", two, &[one]), &theirs),
+        Cluster::join(member_options("a", one, &[two]), &ours),
+        Cluster::join(member_options("b", two, &[one]), &theirs),
     );
-    let (a, b) = (a.unwrap(), b.unwrap());
-    assert_eq!(names(&a.views().borrow()), ["a"]);
-    assert_eq!(names(&b.views().borrow()), ["b"]);
+    let a = a.unwrap();
+    let b = b.unwrap();
+    assert_eq!(member_names(&a.views().borrow()), ["a"]);
+    assert_eq!(member_names(&b.views().borrow()), ["b"]);
     assert!(
         ours.counts().unauthenticated > 0,
         "no datagram was rejected"
@@ -137,10 +144,11 @@ async fn invalid_and_replayed_datagrams_are_dropped() {
     let keys = KeyRing::of(&Key::generate());
     let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
-    let a = Cluster::join(options("a", address, &[]), &transport)
+    let a = Cluster::join(member_options("a", address, &[]), &transport)
         .await
         .unwrap();
-    let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+
+    let sender = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let sealed = Encryptor::new()
         .seal(&keys, now.unwrap(), b"not gossip at all")
@@ -167,37 +175,40 @@ async fn invalid_and_replayed_datagrams_are_dropped() {
             counts.clock,
         ]
     };
+
     for datagram in &hostile {
-        stranger.send_to(datagram, address).await.unwrap();
+        sender.send_to(datagram, address).await.unwrap();
     }
-    let all = async {
+    let all_dropped = async {
         while dropped() != [4, 1, 1, 1] {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let all = tokio::time::timeout(WAIT_TIMEOUT, all).await;
-    assert!(all.is_ok(), "{:?}", dropped());
-    assert_eq!(names(&a.views().borrow()), ["a"]);
+    let all_dropped = tokio::time::timeout(WAIT_TIMEOUT, all_dropped).await;
+    assert!(all_dropped.is_ok(), "{:?}", dropped());
+    assert_eq!(member_names(&a.views().borrow()), ["a"]);
+
     // Only the authentic datagram with a skewed clock gets a response: two empty messages.
     let mut buffer = [0; 64];
     for _ in 0..2 {
-        let received = tokio::time::timeout(WAIT_TIMEOUT, stranger.recv(&mut buffer)).await;
+        let received = tokio::time::timeout(WAIT_TIMEOUT, sender.recv(&mut buffer)).await;
         assert_eq!(received.unwrap().unwrap(), 55);
     }
-    let answer = stranger.try_recv(&mut buffer);
-    assert_eq!(answer.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    let response = sender.try_recv(&mut buffer);
+    assert_eq!(response.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_of_another_cluster_is_counted_and_ignored() {
     let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
-    let (one, two) = (free_address().await, free_address().await);
+    let one = free_address().await;
+    let two = free_address().await;
     let foreign = Options {
         cluster: "other".to_owned(),
-        ..options("b", two, &[one])
+        ..member_options("b", two, &[one])
     };
     let (a, b) = tokio::join!(
-        Cluster::join(options("a", one, &[]), &transport),
+        Cluster::join(member_options("a", one, &[]), &transport),
         Cluster::join(foreign, &transport),
     );
     for cluster in [a.unwrap(), b.unwrap()] {
@@ -209,8 +220,9 @@ async fn member_of_another_cluster_is_counted_and_ignored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_larger_than_a_datagram_is_replicated() {
     let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
-    let (one, two) = (free_address().await, free_address().await);
-    let a = Cluster::join(options("a", one, &[]), &transport)
+    let one = free_address().await;
+    let two = free_address().await;
+    let a = Cluster::join(member_options("a", one, &[]), &transport)
         .await
         .unwrap();
     for component in 0..200_u8 {
@@ -218,10 +230,10 @@ async fn state_larger_than_a_datagram_is_replicated() {
         a.set_claim(&component.to_string(), Some(claim)).await;
     }
     a.set_claim("0", None).await;
-    let b = Cluster::join(options("b", two, &[one]), &transport)
+    let b = Cluster::join(member_options("b", two, &[one]), &transport)
         .await
         .unwrap();
-    until(&b, "all claims", |view| {
+    wait_for_view(&b, "all claims", |view| {
         view.member("a").is_some_and(|a| a.claims.len() == 199)
     })
     .await;
@@ -231,13 +243,15 @@ async fn state_larger_than_a_datagram_is_replicated() {
 async fn members_gossip_over_ipv6() {
     let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
     let ipv6 = |address: SocketAddr| SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
-    let (one, two) = (ipv6(free_address().await), ipv6(free_address().await));
+    let one = ipv6(free_address().await);
+    let two = ipv6(free_address().await);
     let (a, b) = tokio::join!(
-        Cluster::join(options("a", one, &[]), &transport),
-        Cluster::join(options("b", two, &[one]), &transport),
+        Cluster::join(member_options("a", one, &[]), &transport),
+        Cluster::join(member_options("b", two, &[one]), &transport),
     );
-    let (a, _b) = (a.unwrap(), b.unwrap());
-    let view = until(&a, "a sees b", |view| names(view) == ["a", "b"]).await;
+    let a = a.unwrap();
+    let _b = b.unwrap();
+    let view = wait_for_view(&a, "a sees b", |view| member_names(view) == ["a", "b"]).await;
     assert_eq!(view.member("b").unwrap().gossip, two);
 }
 
@@ -246,7 +260,7 @@ async fn member_with_a_skewed_clock_is_reported_and_can_connect() {
     let keys = KeyRing::of(&Key::generate());
     let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
-    let _member = Cluster::join(options("a", address, &[]), &transport)
+    let _member = Cluster::join(member_options("a", address, &[]), &transport)
         .await
         .unwrap();
 

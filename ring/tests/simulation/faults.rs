@@ -29,12 +29,14 @@ async fn run_faults(seed: u64) -> Duration {
     let size = random.random_range(3..8);
     let mut nodes = SimulatedNodes::start(&network, size).await;
     let mut slowest = nodes.converge("the start").await;
+
     for fault in 1..=FAULTS_PER_SEED {
         let kind = random.random_range(0..6);
         let addresses = nodes.addresses();
         let (one, other) = addresses.split_at(random.random_range(1..addresses.len()));
         let victim = random.random_range(0..size);
         let lost = network.with(|links| links.lost_messages);
+
         let event = match kind {
             0 => {
                 network.block(one, other);
@@ -69,6 +71,7 @@ async fn run_faults(seed: u64) -> Duration {
                 "a restart at another address"
             }
         };
+
         if kind < 4 {
             sleep(Duration::from_millis(random.random_range(3_000..20_000))).await;
             let is_effective = network.with(|links| links.lost_messages) > lost;

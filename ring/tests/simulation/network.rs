@@ -118,6 +118,7 @@ impl SimulatedEndpoint {
             bytes,
             datagrams: if is_legacy { 1 } else { frames },
         };
+
         self.network.with(|links| {
             links.sent_bytes += packet.bytes.len() + packet.datagrams * OVERHEAD_BYTES;
             let arrival = (1.0 - links.loss).powi(frames as i32);
@@ -128,10 +129,12 @@ impl SimulatedEndpoint {
             let Some(inbox) = links.inboxes.get(&to).filter(|_| !is_lost) else {
                 return;
             };
+
             for _ in 0..=u8::from(links.random.random_bool(links.duplication)) {
                 let delay = Duration::from_millis(1)..links.delay_max;
                 let delay = links.random.random_range(delay);
-                let (inbox, packet) = (inbox.clone(), packet.clone());
+                let inbox = inbox.clone();
+                let packet = packet.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
                     let _ = inbox.send(packet);

@@ -112,7 +112,8 @@ struct FaultySocket {
 #[async_trait]
 impl Transport for FaultyTransport {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let (socket, faults) = (self.network.open(address).await?, self.clone());
+        let socket = self.network.open(address).await?;
+        let faults = self.clone();
         Ok(Box::new(FaultySocket { socket, faults }))
     }
 }

@@ -63,7 +63,8 @@ pub(crate) async fn start_chitchat(
     generation: u64,
     seeds: &[SocketAddr],
 ) -> ChitchatHandle {
-    let (interval, hour) = (Duration::from_millis(500), Duration::from_secs(3600));
+    let interval = Duration::from_millis(500);
+    let hour = Duration::from_secs(3600);
     let detector = FailureDetectorConfig::new(12.0, 1000, interval * 4, interval, hour);
     let config = ChitchatConfig {
         chitchat_id: ChitchatId::new(name(number), generation, address(number)),
@@ -76,6 +77,7 @@ pub(crate) async fn start_chitchat(
         catchup_callback: None,
         extra_liveness_predicate: None,
     };
+
     // Random padding makes the state of a few members too large for two datagrams.
     let padding = (0..100).map(|_| rand::random::<u64>().to_string());
     let values = [
@@ -89,7 +91,7 @@ pub(crate) async fn start_chitchat(
 }
 
 /// The members that an older release sees as active.
-fn active(chitchat: &mut Chitchat) -> BTreeSet<String> {
+fn active_members(chitchat: &mut Chitchat) -> BTreeSet<String> {
     let states = chitchat
         .live_nodes()
         .filter_map(|id| chitchat.node_state(id));
@@ -111,7 +113,7 @@ impl MixedCluster {
     async fn is_converged(&self) -> bool {
         let expected: BTreeSet<String> = (0..SIZE).map(name).collect();
         for old in &self.old {
-            if old.with_chitchat(active).await != expected {
+            if old.with_chitchat(active_members).await != expected {
                 return false;
             }
         }
