@@ -18,7 +18,7 @@ use protos::prometheus::{LabelSet, SeriesWriter};
 /// Bytes fed at a time, as from a socket.
 const CHUNK: usize = 64 * 1024;
 
-fn text() -> String {
+fn text_body() -> String {
     let mut body = String::new();
     for family in 0..100 {
         let _ = writeln!(
@@ -35,6 +35,7 @@ fn text() -> String {
                 series * 7919 + family
             );
         }
+
         let _ = writeln!(body, "# TYPE latency_{family}_seconds histogram");
         for series in 0..8 {
             let labels = format!("route=\"/api/v1/orders/{series}\",service=\"checkout\"");
@@ -63,7 +64,7 @@ fn text() -> String {
     body
 }
 
-fn protobuf() -> Vec<u8> {
+fn protobuf_body() -> Vec<u8> {
     let label = |name: &str, value: String| LabelPair {
         name: name.to_owned(),
         value,
@@ -91,6 +92,7 @@ fn protobuf() -> Vec<u8> {
             metric: (0..100).map(metric).collect(),
             ..MetricFamily::default()
         };
+
         let bounds = [
             0.005,
             0.01,
@@ -128,6 +130,7 @@ fn protobuf() -> Vec<u8> {
             metric: (0..8).map(metric).collect(),
             ..MetricFamily::default()
         };
+
         for family in [counters, histograms] {
             body.extend(family.encode_length_delimited_to_vec());
         }
@@ -136,9 +139,10 @@ fn protobuf() -> Vec<u8> {
 }
 
 /// Parses everything. Returns the sum of all values, so that no work is optimized away.
-fn read(format: Format, body: &[u8]) -> (u64, f64) {
+fn parse_all(format: Format, body: &[u8]) -> (u64, f64) {
     let mut parser = Parser::new(format, Options::default());
-    let (mut samples, mut sum) = (0, 0.0);
+    let mut samples = 0;
+    let mut sum = 0.0;
     let mut take = |parser: &mut Parser| {
         while let Some(entry) = parser.next().expect("a valid exposition") {
             if let Entry::Sample(sample) = entry {
@@ -183,7 +187,7 @@ fn read_again(
 }
 
 /// Parses and builds the labels of every series, as the first scrape does.
-fn cache(format: Format, body: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn build_label_cache(format: Format, body: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut parser = Parser::new(format, Options::default());
     let mut set = LabelSet::new();
     let mut cache = Vec::new();
@@ -202,12 +206,13 @@ fn cache(format: Format, body: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 fn expositions(criterion: &mut Criterion) {
     let given = std::env::var("EXPOSITION").ok();
-    let text = given.map_or_else(text, |path| {
+    let text = given.map_or_else(text_body, |path| {
         std::fs::read_to_string(path).expect("the exposition")
     });
     if let Ok(path) = std::env::var("EXPOSITION_OUT") {
         std::fs::write(path, &text).expect("the exposition is written");
     }
+
     let open_metrics = format!("{text}# EOF\n");
     for (name, format, body) in [
         ("text", Format::Text, text.into_bytes()),
@@ -216,18 +221,19 @@ fn expositions(criterion: &mut Criterion) {
             Format::OpenMetrics,
             open_metrics.into_bytes(),
         ),
-        ("protobuf", Format::Protobuf, protobuf()),
+        ("protobuf", Format::Protobuf, protobuf_body()),
     ] {
-        let (samples, _) = read(format, &body);
+        let (samples, _) = parse_all(format, &body);
         let mut group = criterion.benchmark_group(format!("{name}, {samples} series"));
         group.throughput(Throughput::Bytes(body.len() as u64));
         group.bench_function("parse", |bench| {
-            bench.iter(|| read(format, black_box(&body)))
+            bench.iter(|| parse_all(format, black_box(&body)))
         });
         group.bench_function("parse with labels", |bench| {
-            bench.iter(|| cache(format, black_box(&body)).len());
+            bench.iter(|| build_label_cache(format, black_box(&body)).len());
         });
-        let known = cache(format, &body);
+
+        let known = build_label_cache(format, &body);
         let mut writer = SeriesWriter::new();
         group.bench_function("parse as expected and write", |bench| {
             bench.iter(|| {

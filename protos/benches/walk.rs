@@ -30,11 +30,11 @@ const ITEMS: usize = 512;
 
 const TIME: u64 = 1_767_225_600_000_000_000;
 
-fn text(key: &str, value: impl Into<String>) -> KeyValue {
+fn text_attribute(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
-fn int(key: &str, value: i64) -> KeyValue {
+fn int_attribute(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::IntValue(value))
 }
 
@@ -49,10 +49,10 @@ fn attribute(key: &str, value: Value) -> KeyValue {
 fn resource() -> Option<Resource> {
     Some(Resource {
         attributes: vec![
-            text("service.name", "checkout"),
-            text("service.version", "2.14.3"),
-            text("k8s.pod.name", "checkout-6d5f7c9b8d-x2x7q"),
-            text("telemetry.sdk.language", "rust"),
+            text_attribute("service.name", "checkout"),
+            text_attribute("service.version", "2.14.3"),
+            text_attribute("k8s.pod.name", "checkout-6d5f7c9b8d-x2x7q"),
+            text_attribute("telemetry.sdk.language", "rust"),
         ],
         ..Resource::default()
     })
@@ -66,12 +66,12 @@ fn scope() -> Option<InstrumentationScope> {
     })
 }
 
-fn id(item: usize, len: usize) -> Vec<u8> {
+fn sample_id(item: usize, len: usize) -> Vec<u8> {
     (0..len).map(|byte| (item * 31 + byte * 7) as u8).collect()
 }
 
 /// Log records of about 360 bytes.
-fn logs(records: usize) -> Vec<u8> {
+fn logs_request(records: usize) -> Vec<u8> {
     let log_records = (0..records).map(|item| LogRecord {
         time_unix_nano: TIME + item as u64,
         observed_time_unix_nano: TIME + item as u64 + 1000,
@@ -85,17 +85,18 @@ fn logs(records: usize) -> Vec<u8> {
             ))),
         }),
         attributes: vec![
-            text("http.request.method", "POST"),
-            text("url.path", format!("/api/v1/orders/{item}")),
-            int("http.response.status_code", 202),
-            text("log.logger", "shop.orders"),
-            text("thread.name", "worker-7"),
+            text_attribute("http.request.method", "POST"),
+            text_attribute("url.path", format!("/api/v1/orders/{item}")),
+            int_attribute("http.response.status_code", 202),
+            text_attribute("log.logger", "shop.orders"),
+            text_attribute("thread.name", "worker-7"),
         ],
-        trace_id: id(item, 16),
-        span_id: id(item, 8),
+        trace_id: sample_id(item, 16),
+        span_id: sample_id(item, 8),
         flags: 1,
         ..LogRecord::default()
     });
+
     let scope = ScopeLogs {
         scope: scope(),
         log_records: log_records.collect(),
@@ -113,46 +114,46 @@ fn logs(records: usize) -> Vec<u8> {
 }
 
 /// Spans of about 800 bytes.
-fn traces() -> Vec<u8> {
+fn traces_request() -> Vec<u8> {
     let spans = (0..ITEMS).map(|item| Span {
-        trace_id: id(item / 8, 16),
-        span_id: id(item, 8),
-        parent_span_id: id(item / 2, 8),
+        trace_id: sample_id(item / 8, 16),
+        span_id: sample_id(item, 8),
+        parent_span_id: sample_id(item / 2, 8),
         name: "POST /api/v1/orders/{id}".to_owned(),
         kind: 2,
         start_time_unix_nano: TIME + item as u64,
         end_time_unix_nano: TIME + item as u64 + 4_000_000,
         attributes: vec![
-            text("http.request.method", "POST"),
-            text("http.route", "/api/v1/orders/{id}"),
-            text(
+            text_attribute("http.request.method", "POST"),
+            text_attribute("http.route", "/api/v1/orders/{id}"),
+            text_attribute(
                 "url.full",
                 format!("https://shop.example.com/api/v1/orders/{item}?expand=lines"),
             ),
-            int("http.response.status_code", 202),
-            text(
+            int_attribute("http.response.status_code", 202),
+            text_attribute(
                 "user_agent.original",
                 "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0",
             ),
-            text("client.address", "203.0.113.77"),
-            text("server.address", "shop.example.com"),
-            int("server.port", 443),
-            text("network.protocol.version", "1.1"),
-            text("enduser.id", format!("customer-{}", item * 7919)),
-            text(
+            text_attribute("client.address", "203.0.113.77"),
+            text_attribute("server.address", "shop.example.com"),
+            int_attribute("server.port", 443),
+            text_attribute("network.protocol.version", "1.1"),
+            text_attribute("enduser.id", format!("customer-{}", item * 7919)),
+            text_attribute(
                 "k8s.node.name",
                 "ip-10-42-17-203.eu-central-1.compute.internal",
             ),
-            text("thread.name", "http-worker-17"),
-            int("thread.id", 217),
+            text_attribute("thread.name", "http-worker-17"),
+            int_attribute("thread.id", 217),
         ],
         events: vec![Event {
             time_unix_nano: TIME + item as u64 + 1_000_000,
             name: "payment.requested".to_owned(),
             attributes: vec![
-                text("payment.provider", "example-pay"),
-                int("payment.attempt", 1),
-                text("payment.reference", format!("ref-{item}-20260101")),
+                text_attribute("payment.provider", "example-pay"),
+                int_attribute("payment.attempt", 1),
+                text_attribute("payment.reference", format!("ref-{item}-20260101")),
             ],
             ..Event::default()
         }],
@@ -163,6 +164,7 @@ fn traces() -> Vec<u8> {
         flags: 0x101,
         ..Span::default()
     });
+
     let scope = ScopeSpans {
         scope: scope(),
         spans: spans.collect(),
@@ -180,14 +182,14 @@ fn traces() -> Vec<u8> {
 }
 
 /// Data points of about 200 bytes, 16 per metric.
-fn metrics() -> Vec<u8> {
+fn metrics_request() -> Vec<u8> {
     let point = |item: usize| NumberDataPoint {
         attributes: vec![
-            text("http.request.method", "POST"),
-            text("http.route", format!("/api/v1/orders/{{id}}/{}", item % 16)),
-            int("http.response.status_code", 200 + item as i64 % 5),
-            text("server.address", "shop.example.com"),
-            text("network.protocol.name", "http"),
+            text_attribute("http.request.method", "POST"),
+            text_attribute("http.route", format!("/api/v1/orders/{{id}}/{}", item % 16)),
+            int_attribute("http.response.status_code", 200 + item as i64 % 5),
+            text_attribute("server.address", "shop.example.com"),
+            text_attribute("network.protocol.name", "http"),
         ],
         start_time_unix_nano: TIME,
         time_unix_nano: TIME + item as u64,
@@ -205,6 +207,7 @@ fn metrics() -> Vec<u8> {
         })),
         ..Metric::default()
     });
+
     let scope = ScopeMetrics {
         scope: scope(),
         metrics: metrics.collect(),
@@ -223,14 +226,15 @@ fn metrics() -> Vec<u8> {
 
 fn walk(criterion: &mut Criterion) {
     let bodies = [
-        (Signal::Logs, logs(ITEMS)),
-        (Signal::Traces, traces()),
-        (Signal::Metrics, metrics()),
+        (Signal::Logs, logs_request(ITEMS)),
+        (Signal::Traces, traces_request()),
+        (Signal::Metrics, metrics_request()),
     ];
     for (signal, body) in bodies {
         let body = Bytes::from(body);
         let counts = check(signal, &body, &Budget::default()).expect("the body is well formed");
         assert_eq!(counts.items, ITEMS as u64);
+
         let mut group =
             criterion.benchmark_group(format!("{signal} of {} bytes", body.len() / ITEMS));
         group.throughput(Throughput::Bytes(body.len() as u64));
@@ -284,7 +288,7 @@ fn json_forms(criterion: &mut Criterion, signal: Signal, body: &[u8]) {
 /// Adds an attribute to each log record, in place and through decoded structs.
 fn insert(criterion: &mut Criterion) {
     const RECORDS: usize = 1000;
-    let body = logs(RECORDS);
+    let body = logs_request(RECORDS);
     let mut group = criterion.benchmark_group(format!("an attribute into {RECORDS} log records"));
     group.throughput(Throughput::Elements(RECORDS as u64));
     let value = Encoded::from("planet-earth");
@@ -303,6 +307,7 @@ fn insert(criterion: &mut Criterion) {
             })
         });
     });
+
     group.bench_function("prost decode, insert, encode", |bench| {
         bench.iter(|| {
             let request = ExportLogsServiceRequest::decode(black_box(&body[..]));
@@ -312,7 +317,9 @@ fn insert(criterion: &mut Criterion) {
             for record in scopes.flat_map(|scope| &mut scope.log_records) {
                 let mut attributes = record.attributes.iter();
                 if attributes.all(|attribute| attribute.key != "region") {
-                    record.attributes.push(text("region", "planet-earth"));
+                    record
+                        .attributes
+                        .push(text_attribute("region", "planet-earth"));
                 }
             }
             request.encode_to_vec()

@@ -45,6 +45,7 @@ pub fn accept(signal: Signal, body: &[u8], budget: &Budget) -> Result<Accepted, 
         }
         checked => checked?,
     };
+
     let mut accepted = Accepted {
         counts,
         body: valid,
@@ -53,6 +54,7 @@ pub fn accept(signal: Signal, body: &[u8], budget: &Budget) -> Result<Accepted, 
     if accepted.counts.invalid == 0 {
         return Ok(accepted);
     }
+
     let removed = invalid::remove(signal, accepted.body.as_deref().unwrap_or(body));
     if let Some(removed) = removed {
         accepted.body = Some(removed.body);

@@ -163,6 +163,7 @@ pub(crate) fn logs() -> BoxedStrategy<ExportLogsServiceRequest> {
             span_id: back.3,
             event_name: back.4,
         });
+
     let scope =
         (scope(), vec(record, 0..5), text()).prop_map(|(scope, log_records, schema_url)| {
             ScopeLogs {
@@ -179,6 +180,7 @@ pub(crate) fn logs() -> BoxedStrategy<ExportLogsServiceRequest> {
                 schema_url,
             }
         });
+
     vec(resource, 0..4)
         .prop_map(|resource_logs| ExportLogsServiceRequest { resource_logs })
         .boxed()
@@ -205,6 +207,7 @@ pub(crate) fn traces() -> BoxedStrategy<ExportTraceServiceRequest> {
         },
     );
     let status = of((text(), 0..3i32).prop_map(|(message, code)| Status { message, code }));
+
     let span = (
         (trace_id(), span_id(), text(), span_id(), text(), -1..6i32),
         (time(), time(), attributes(), any::<u32>()),
@@ -235,6 +238,7 @@ pub(crate) fn traces() -> BoxedStrategy<ExportTraceServiceRequest> {
             status: tail.4,
             flags: tail.5,
         });
+
     let scope =
         (scope(), vec(span, 0..5), text()).prop_map(|(scope, spans, schema_url)| ScopeSpans {
             scope,
@@ -249,6 +253,7 @@ pub(crate) fn traces() -> BoxedStrategy<ExportTraceServiceRequest> {
                 schema_url,
             }
         });
+
     vec(resource, 0..4)
         .prop_map(|resource_spans| ExportTraceServiceRequest { resource_spans })
         .boxed()
@@ -391,6 +396,7 @@ fn exponential_point() -> BoxedStrategy<ExponentialHistogramDataPoint> {
         },
     ))
     .boxed();
+
     (
         (attributes(), time(), time(), any::<u64>(), of(double())),
         (any::<i32>(), any::<u64>(), buckets.clone(), buckets),

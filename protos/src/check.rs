@@ -40,7 +40,7 @@ pub(crate) fn check_message(
     body: &[u8],
     budget: &Budget,
 ) -> Result<Counts, WireError> {
-    walk(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
+    walk_message(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
 }
 
 /// An enclosing message on the parser's stack.
@@ -50,74 +50,80 @@ struct StackFrame {
     shape: &'static MessageTable,
 }
 
-fn walk(root: MessageName, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
+fn walk_message(root: MessageName, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
     let levels = budget.levels();
-    let mut shape = MessageTable::of(root);
-    let mut frames = [StackFrame { end: 0, shape }; NESTING as usize];
+    let mut table = MessageTable::for_message(root);
+    let mut frames = [StackFrame {
+        end: 0,
+        shape: table,
+    }; NESTING as usize];
     let mut depth = 0;
     let mut window = body;
-    let mut tally = BudgetCounter::new(budget);
+    let mut counter = BudgetCounter::new(budget);
     let mut at = 0;
+
     loop {
         let Some(&first) = window.get(at) else {
             if depth == 0 {
-                return tally.finish(body.len());
+                return counter.finish(body.len());
             }
             depth -= 1;
             window = &body[..frames[depth].end];
-            shape = frames[depth].shape;
+            table = frames[depth].shape;
             continue;
         };
+
         let (action, value) = if first < 0x80 {
-            (shape.actions[usize::from(first)], at + 1)
+            (table.actions[usize::from(first)], at + 1)
         } else {
-            shape.long_key(window, at)?
+            table.long_key(window, at)?
         };
         at = match action {
-            TagAction::Varint => number(window, at, value)?,
-            TagAction::Fixed64 => fixed(window, at, value, 8)?,
-            TagAction::Fixed32 => fixed(window, at, value, 4)?,
-            TagAction::Text => string(window, at, value)?,
-            TagAction::Bytes => delimited(window, at, value)?.1,
+            TagAction::Varint => skip_varint(window, at, value)?,
+            TagAction::Fixed64 => skip_fixed(window, at, value, 8)?,
+            TagAction::Fixed32 => skip_fixed(window, at, value, 4)?,
+            TagAction::Text => check_string(window, at, value)?,
+            TagAction::Bytes => delimited_range(window, at, value)?.1,
             TagAction::Id(length) => {
-                let (start, end) = delimited(window, at, value)?;
-                tally.id(&window[start..end], length);
+                let (start, end) = delimited_range(window, at, value)?;
+                counter.id(&window[start..end], length);
                 end
             }
             TagAction::OwnId(length) => {
-                let (start, end) = delimited(window, at, value)?;
-                tally.required_id(&window[start..end], length);
+                let (start, end) = delimited_range(window, at, value)?;
+                counter.required_id(&window[start..end], length);
                 end
             }
             TagAction::OwnName => {
-                let (start, end) = delimited(window, at, value)?;
-                tally.required_name(start < end);
-                string(window, at, value)?
+                let (start, end) = delimited_range(window, at, value)?;
+                counter.required_name(start < end);
+                check_string(window, at, value)?
             }
             TagAction::Message(name) => {
                 if name == MessageName::KeyValue && first < 0x80 && levels - depth >= 2 {
-                    let end = attributes(body, at, window.len(), &mut tally)?;
+                    let end = skip_attributes(body, at, window.len(), &mut counter)?;
                     if end > at {
                         at = end;
                         continue;
                     }
                 }
-                let (start, end) = delimited(window, at, value)?;
-                let inner = MessageTable::of(name);
-                tally.add(inner, at)?;
+
+                let (start, end) = delimited_range(window, at, value)?;
+                let inner = MessageTable::for_message(name);
+                counter.add(inner, at)?;
                 if depth == levels {
                     return Err(RawError::new(at, WireErrorKind::Depth(levels as u32)));
                 }
                 frames[depth] = StackFrame {
                     end: window.len(),
-                    shape,
+                    shape: table,
                 };
                 depth += 1;
                 window = &body[..end];
-                shape = inner;
+                table = inner;
                 start
             }
-            TagAction::Repeated(scalar) => repeated(window, at, value, scalar, &mut tally)?,
+            TagAction::Repeated(scalar) => check_repeated(window, at, value, scalar, &mut counter)?,
             TagAction::Unknown => skip::unknown(window, at, levels, levels - depth)?,
             TagAction::Mismatch => return Err(skip::mismatch(window, at)),
         };
@@ -127,18 +133,18 @@ fn walk(root: MessageName, body: &[u8], budget: &Budget) -> Result<Counts, RawEr
 /// Counts a run of simple attributes that starts with the one-byte tag at `at`. Returns the end of
 /// the run, at most `end`.
 #[inline(always)]
-fn attributes(
+fn skip_attributes(
     body: &[u8],
     mut at: usize,
     end: usize,
-    tally: &mut BudgetCounter,
+    counter: &mut BudgetCounter,
 ) -> Result<usize, RawError> {
     let key = body[at];
-    while let Some(length) = attribute::plain(&body[at..], key)
+    while let Some(length) = attribute::plain_length(&body[at..], key)
         && length <= end - at
     {
-        tally.add(MessageTable::of(MessageName::KeyValue), at)?;
-        tally.add(MessageTable::of(MessageName::AnyValue), at)?;
+        counter.add(MessageTable::for_message(MessageName::KeyValue), at)?;
+        counter.add(MessageTable::for_message(MessageName::AnyValue), at)?;
         at += length;
     }
     Ok(at)
@@ -148,7 +154,7 @@ fn attributes(
 // field's tag, `at`.
 
 #[inline(always)]
-fn number(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
+fn skip_varint(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     match varint::read(window, value) {
         Some((_, end)) => Ok(end),
         None => Err(RawError::new(at, WireErrorKind::Number)),
@@ -156,7 +162,7 @@ fn number(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
 }
 
 #[inline(always)]
-fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, RawError> {
+fn skip_fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, RawError> {
     if window.len() - value < width {
         return Err(RawError::new(at, WireErrorKind::Truncated));
     }
@@ -165,7 +171,7 @@ fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, 
 
 /// Returns the start and end offsets of a length-delimited value.
 #[inline(always)]
-fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), RawError> {
+fn delimited_range(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), RawError> {
     let Some((len, start)) = varint::read(window, value) else {
         return Err(RawError::new(at, WireErrorKind::Number));
     };
@@ -176,8 +182,8 @@ fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), R
 }
 
 #[inline(always)]
-fn string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
-    let (start, end) = delimited(window, at, value)?;
+fn check_string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
+    let (start, end) = delimited_range(window, at, value)?;
     let content = &window[start..end];
     if text::is_valid(content) {
         Ok(end)
@@ -190,41 +196,41 @@ fn string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
 }
 
 /// Validates one value of a repeated field, or a packed run.
-fn repeated(
+fn check_repeated(
     window: &[u8],
     at: usize,
     value: usize,
     scalar: ScalarKind,
-    tally: &mut BudgetCounter,
+    counter: &mut BudgetCounter,
 ) -> Result<usize, RawError> {
     match scalar {
         ScalarKind::Text => {
-            tally.add_string(at)?;
-            string(window, at, value)
+            counter.add_string(at)?;
+            check_string(window, at, value)
         }
         ScalarKind::Varint => {
-            tally.add_numbers(1);
-            number(window, at, value)
+            counter.add_numbers(1);
+            skip_varint(window, at, value)
         }
         ScalarKind::Fixed64 => {
-            tally.add_numbers(1);
-            fixed(window, at, value, 8)
+            counter.add_numbers(1);
+            skip_fixed(window, at, value, 8)
         }
         ScalarKind::PackedVarints => {
-            let (mut next, end) = delimited(window, at, value)?;
+            let (mut next, end) = delimited_range(window, at, value)?;
             let run = &window[..end];
             while next < end {
-                next = number(run, at, next)?;
-                tally.add_numbers(1);
+                next = skip_varint(run, at, next)?;
+                counter.add_numbers(1);
             }
             Ok(end)
         }
         ScalarKind::PackedFixed64s => {
-            let (start, end) = delimited(window, at, value)?;
+            let (start, end) = delimited_range(window, at, value)?;
             if !(end - start).is_multiple_of(8) {
                 return Err(RawError::new(at, WireErrorKind::Truncated));
             }
-            tally.add_numbers((end - start) as u64 / 8);
+            counter.add_numbers((end - start) as u64 / 8);
             Ok(end)
         }
     }

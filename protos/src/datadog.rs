@@ -21,7 +21,7 @@ use std::{
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 
 pub use self::logs::LogOptions;
-use self::{names::translated, span::DatadogSpan, tree::ValueTree};
+use self::{names::translate_name, span::DatadogSpan, tree::ValueTree};
 use crate::{
     Budget, Translated,
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
@@ -108,6 +108,7 @@ pub fn traces(
     let mut elements = ElementCounter::new(budget);
     let mut spans = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
+
     match format {
         Traces::Lists => {
             // A MessagePack array starts with a non-ASCII byte, unlike JSON.
@@ -158,7 +159,8 @@ fn add_lists(
         });
         found.unwrap_or_default()
     });
-    let resource = resource(
+
+    let resource = tracer_resource(
         [
             ("container.id", &*tracer.container),
             ("process.runtime.version", &tracer.language_version),
@@ -168,6 +170,7 @@ fn add_lists(
         &ValueTree::Null,
         tracer,
     );
+
     let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
@@ -193,7 +196,7 @@ fn add_payload(
         "" => agent.get(name).text(),
         own => own,
     };
-    let resource = resource(
+    let resource = tracer_resource(
         [
             ("container.id", get("container_id")),
             ("telemetry.sdk.language", get("language_name")),
@@ -206,6 +209,7 @@ fn add_payload(
         payload.get("tags"),
         tracer,
     );
+
     let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
@@ -221,7 +225,7 @@ fn add_payload(
 }
 
 /// Builds the resource attributes shared by all spans of a tracer.
-fn resource<const N: usize>(
+fn tracer_resource<const N: usize>(
     known: [(&str, &str); N],
     tags: &ValueTree<'_>,
     tracer: &Tracer,
@@ -229,13 +233,14 @@ fn resource<const N: usize>(
     let mut attributes = AttributeMap::default();
     attributes.put_text("telemetry.sdk.name", "Datadog");
     let tags = tags.members().iter();
-    let tags = tags.map(|(name, value)| (translated(name.text()), value.text()));
+    let tags = tags.map(|(name, value)| (translate_name(name.text()), value.text()));
     let known = known.into_iter().map(|(name, value)| (name.into(), value));
     for (name, value) in known.chain(tags) {
         if !value.is_empty() {
             attributes.put_text(&name, value);
         }
     }
+
     if !tracer.version.is_empty() {
         attributes.put_text(
             "telemetry.sdk.version",
@@ -342,7 +347,7 @@ pub fn translate_metrics(
     let mut items = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
     let body = match format {
-        Metrics::Series3 => columns::series(body, &mut elements)?,
+        Metrics::Series3 => columns::decode_series(body, &mut elements)?,
         Metrics::Series2Proto => ValueTree::protobuf(body, schema::SERIES, &mut elements)?,
         Metrics::Sketches => ValueTree::protobuf(body, schema::SKETCHES, &mut elements)?,
         Metrics::Series1 | Metrics::Series2Json | Metrics::Checks => {
@@ -350,6 +355,7 @@ pub fn translate_metrics(
             ValueTree::json(&text, &mut elements)?
         }
     };
+
     match format {
         Metrics::Series1 => {
             for series in body.get("series").elements() {
@@ -397,7 +403,7 @@ pub fn translate_logs(
     let body = ValueTree::json(&text, &mut elements)?;
     let mut items = RequestBuilder::new(budget);
     for record in one_or_more(&body)? {
-        logs::add(record, options, elements.clone(), &mut items)?;
+        logs::add_record(record, options, elements.clone(), &mut items)?;
     }
     Ok(items.into_translated())
 }

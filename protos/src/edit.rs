@@ -115,7 +115,8 @@ impl<'a> Message<'_, 'a> {
         if !has_parts {
             return;
         }
-        let (mut parts, mut removed) = (0, 0);
+        let mut parts = 0;
+        let mut removed = 0;
         for field in Fields::new(self.content) {
             let is_part = contains_leaves(self.level, field.number);
             let Some(content) = field.value.bytes().filter(|_| is_part) else {
@@ -204,6 +205,7 @@ impl<'a> Message<'_, 'a> {
         if !self.charge.cover(self.splice.written(), self.meter) {
             return false;
         }
+
         let mut message = Message {
             splice: &mut *self.splice,
             list: &mut *self.list,
@@ -217,11 +219,14 @@ impl<'a> Message<'_, 'a> {
             is_removed: false,
         };
         visit(&mut message);
-        let (is_removed, fields) = (message.is_removed, message.fields);
+        let is_removed = message.is_removed;
+        let fields = message.fields;
+
         if is_removed {
             self.splice.remove(at, field.raw);
             return true;
         }
+
         let start = at + field.raw.len() - content.len();
         for (number, bytes) in fields {
             let old = Fields::new(content).filter(|field| field.number == number);

@@ -88,7 +88,7 @@ impl WireError {
         Self {
             reason: fault.reason,
             offset: fault.at,
-            field: path(root, body, fault.at),
+            field: field_path(root, body, fault.at),
         }
     }
 
@@ -133,17 +133,19 @@ impl std::error::Error for WireError {}
 
 /// Returns the path from the root to the field that contains `target`. The body must be well formed
 /// before `target`.
-fn path(root: MessageName, body: &[u8], target: usize) -> String {
+fn field_path(root: MessageName, body: &[u8], target: usize) -> String {
     let mut names = Vec::new();
     let mut message = root;
     let mut window = body;
     let mut at = 0;
+
     while let Some((key, value)) = varint::read(window, at) {
         let end = value_end(window, value, (key & 7) as u8);
         if let Some(end) = end.filter(|end| *end <= target) {
             at = end;
             continue;
         }
+
         let Some(field) = u32::try_from(key >> 3)
             .ok()
             .and_then(|number| message.field(number))
@@ -155,6 +157,7 @@ fn path(root: MessageName, body: &[u8], target: usize) -> String {
             break;
         }
         names.push(field.name);
+
         let (FieldKind::Message(inner), 2, Some(end)) = (field.kind, key & 7, end) else {
             break;
         };

@@ -101,7 +101,7 @@ impl<'a> Fields<'a> {
                 (Value::Bytes(bytes), at + bytes.len())
             }
             3 => {
-                let (content, end) = group(message, at)?;
+                let (content, end) = find_group_end(message, at)?;
                 (Value::Group(&message[at..content]), end)
             }
             5 => {
@@ -129,7 +129,7 @@ impl<'a> Iterator for Fields<'a> {
 /// Returns the end of the content and the end of the closing tag for the group at `at`. It is
 /// iterative, so it needs no depth limit.
 #[cold]
-fn group(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
+fn find_group_end(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
     let mut open = 1usize;
     loop {
         let (key, value) = varint::read(message, at)?;
@@ -154,6 +154,7 @@ fn group(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
             5 => value.checked_add(4)?,
             _ => return None,
         };
+
         if end > message.len() {
             return None;
         }

@@ -130,6 +130,7 @@ pub fn event_with_body(
             "an event must be an array of two to four elements",
         ));
     };
+
     let tag = reader.text()?.into_owned();
     let mut items = RequestBuilder::new(budget);
     let mut records = RecordWriter {
@@ -141,6 +142,7 @@ pub fn event_with_body(
         items,
         count: 0,
     };
+
     let mut packed = None;
     let read = match reader.peek()? {
         ValueHeader::List(_) if !reader.is_time_with_metadata(parts) => {
@@ -161,6 +163,7 @@ pub fn event_with_body(
             3
         }
     };
+
     let options = if parts > read && matches!(reader.peek()?, ValueHeader::Map(_)) {
         reader.map(LEVELS)?
     } else {
@@ -173,6 +176,7 @@ pub fn event_with_body(
             _ => None,
         }
     };
+
     if let Some(packed) = packed {
         let entries = match option("compressed") {
             Some(name) if name != "text" => inflate(name, packed).map(Cow::Owned),
@@ -191,9 +195,10 @@ pub fn event_with_body(
             }
         }
     }
+
     let translated = records.items.into_translated();
     Ok(Event {
-        answer: option("chunk").map(answer),
+        answer: option("chunk").map(encode_ack),
         records: records.count,
         body: translated.body,
         dropped: translated.dropped,
@@ -202,7 +207,7 @@ pub fn event_with_body(
 }
 
 /// Encodes `{"ack": chunk}`.
-fn answer(chunk: &str) -> Vec<u8> {
+fn encode_ack(chunk: &str) -> Vec<u8> {
     let mut out = b"\x81\xa3ack".to_vec();
     match u8::try_from(chunk.len()) {
         Ok(length @ 0..32) => out.push(0xa0 | length),
@@ -259,27 +264,26 @@ impl RecordWriter<'_> {
     /// Reads a time and a record, and adds the record.
     fn add(&mut self, reader: &mut MsgpackReader<'_>) -> Result<(), FormatError> {
         let time = reader.time()?;
-        let (mut body, mut attributes) = (
-            None,
-            vec![attribute(
-                TAG.to_owned(),
-                Value::StringValue(self.tag.clone()),
-            )],
-        );
+        let mut body = None;
+        let mut attributes = vec![attribute(
+            TAG.to_owned(),
+            Value::StringValue(self.tag.clone()),
+        )];
         let values = reader.map(LEVELS)?;
         if self.body == RecordBody::Record {
             body = Some(AnyValue {
                 value: Some(Value::KvlistValue(KeyValueList { values })),
             });
         } else {
-            for found in values {
-                match &*found.key {
+            for member in values {
+                match &*member.key {
                     // Fluentd uses `message`, Fluent Bit uses `log`.
-                    "log" | "message" => body = found.value,
-                    _ => attributes.push(found),
+                    "log" | "message" => body = member.value,
+                    _ => attributes.push(member),
                 }
             }
         }
+
         let record = LogRecord {
             time_unix_nano: time,
             observed_time_unix_nano: self.now,
@@ -375,10 +379,11 @@ impl MsgpackReader<'_> {
 
     fn value(&mut self, levels: u32) -> Result<Option<Value>, FormatError> {
         let deeper = || {
-            let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
-            levels.checked_sub(1).ok_or_else(why)
+            let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
+            levels.checked_sub(1).ok_or_else(too_deep)
         };
         let text = |bytes: &[u8]| Value::StringValue(String::from_utf8_lossy(bytes).into_owned());
+
         Ok(Some(match self.head()? {
             ValueHeader::Nil => return Ok(None),
             ValueHeader::Bool(value) => Value::BoolValue(value),
@@ -391,7 +396,8 @@ impl MsgpackReader<'_> {
             ValueHeader::Bytes(length) => text(self.take(length)?),
             ValueHeader::Extension(_, length) => Value::BytesValue(self.take(length)?.to_vec()),
             ValueHeader::List(length) => {
-                let (levels, mut values) = (deeper()?, Vec::new());
+                let levels = deeper()?;
+                let mut values = Vec::new();
                 for _ in 0..length {
                     let value = self.value(levels)?;
                     values.push(AnyValue { value });
@@ -411,25 +417,25 @@ mod tests {
     use super::*;
     use crate::otlp::{ExportLogsServiceRequest, Message as _};
 
-    fn text(out: &mut Vec<u8>, text: &str) {
+    fn write_text(out: &mut Vec<u8>, text: &str) {
         out.extend([0xd9, text.len() as u8]);
         out.extend(text.as_bytes());
     }
 
     /// Encodes `[time, {"log": ..., "n": {"a": [1, nil]}}]` without the array header.
-    fn record(out: &mut Vec<u8>, line: &str) {
+    fn write_record(out: &mut Vec<u8>, line: &str) {
         // 5000 seconds and 7 nanoseconds.
         out.extend([0xd7, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 7]);
         out.push(0x82);
-        text(out, "log");
-        text(out, line);
-        text(out, "n");
+        write_text(out, "log");
+        write_text(out, line);
+        write_text(out, "n");
         out.push(0x81);
-        text(out, "a");
+        write_text(out, "a");
         out.extend([0x92, 1, 0xc0]);
     }
 
-    fn read(bytes: &[u8]) -> Result<(Vec<String>, Option<Vec<u8>>), FormatError> {
+    fn read_event(bytes: &[u8]) -> Result<(Vec<String>, Option<Vec<u8>>), FormatError> {
         let event = event(bytes, 9, &Budget::default(), |name, bytes| match name {
             "none" => Ok(bytes.to_vec()),
             _ => Err(format!("unknown {name}")),
@@ -455,56 +461,56 @@ mod tests {
     fn all_event_modes_are_translated() {
         let line = |line: &str| format!("5000000000007: {line} fluent.tag,n");
         let mut single = vec![0x93];
-        text(&mut single, "tag");
-        record(&mut single, "one");
-        assert_eq!(read(&single).unwrap(), (vec![line("one")], None));
+        write_text(&mut single, "tag");
+        write_record(&mut single, "one");
+        assert_eq!(read_event(&single).unwrap(), (vec![line("one")], None));
 
         let mut entries = Vec::new();
         for name in ["a", "b"] {
             entries.push(0x92);
-            record(&mut entries, name);
+            write_record(&mut entries, name);
         }
         let mut list = vec![0x93];
-        text(&mut list, "tag");
+        write_text(&mut list, "tag");
         list.push(0x92);
         list.extend(&entries);
         list.push(0x81);
-        text(&mut list, "chunk");
-        text(&mut list, "c1");
+        write_text(&mut list, "chunk");
+        write_text(&mut list, "c1");
         let expected = vec![line("a"), line("b")];
         assert_eq!(
-            read(&list).unwrap(),
+            read_event(&list).unwrap(),
             (expected.clone(), Some(b"\x81\xa3ack\xa2c1".to_vec()))
         );
 
         for compressed in ["text", "none"] {
             let mut packed = vec![0x93];
-            text(&mut packed, "tag");
+            write_text(&mut packed, "tag");
             packed.extend([0xc5, 0, entries.len() as u8]);
             packed.extend(&entries);
             packed.push(0x81);
-            text(&mut packed, "compressed");
-            text(&mut packed, compressed);
-            assert_eq!(read(&packed).unwrap(), (expected.clone(), None));
+            write_text(&mut packed, "compressed");
+            write_text(&mut packed, compressed);
+            assert_eq!(read_event(&packed).unwrap(), (expected.clone(), None));
         }
 
         // Fluent Bit 2 and later pair the time with metadata.
         let mut dated = vec![0x93];
-        text(&mut dated, "tag");
+        write_text(&mut dated, "tag");
         dated.extend([0x92, 0x05, 0x80, 0x81]);
-        text(&mut dated, "message");
-        text(&mut dated, "x");
-        assert_eq!(read(&dated).unwrap().0, ["5000000000: x fluent.tag"]);
+        write_text(&mut dated, "message");
+        write_text(&mut dated, "x");
+        assert_eq!(read_event(&dated).unwrap().0, ["5000000000: x fluent.tag"]);
     }
 
     #[test]
     fn element_limit_applies_per_record() {
         let mut list = vec![0x92];
-        text(&mut list, "tag");
+        write_text(&mut list, "tag");
         list.extend([0xdc, 0x01, 0x00]);
         for _ in 0..256 {
             list.push(0x92);
-            record(&mut list, "a");
+            write_record(&mut list, "a");
         }
         let budget = |elements| Budget {
             elements,
@@ -518,12 +524,12 @@ mod tests {
     #[test]
     fn event_end_is_found_incrementally() {
         let mut event = vec![0x93];
-        text(&mut event, "tag");
-        record(&mut event, "one");
+        write_text(&mut event, "tag");
+        write_record(&mut event, "one");
         let mut scan = Scan::default();
         for length in 0..event.len() {
             assert_eq!(scan.end(&event[..length]).unwrap(), None, "{length}");
-            assert!(read(&event[..length]).is_err());
+            assert!(read_event(&event[..length]).is_err());
         }
         let end = event.len();
         event.push(0xc0);
@@ -554,8 +560,8 @@ mod tests {
 
     #[test]
     fn nil_heartbeats_and_options_are_accepted() {
-        assert_eq!(read(b"\xc0").unwrap(), (Vec::new(), None));
-        let (records, _) = read(b"\x94\xa1t\x05\x81\xa3log\xa1x\xc0").unwrap();
+        assert_eq!(read_event(b"\xc0").unwrap(), (Vec::new(), None));
+        let (records, _) = read_event(b"\x94\xa1t\x05\x81\xa3log\xa1x\xc0").unwrap();
         assert_eq!(records, ["5000000000: x fluent.tag"]);
     }
 
@@ -569,7 +575,7 @@ mod tests {
         ]
         .concat();
         assert_eq!(
-            read(&bytes).unwrap().0,
+            read_event(&bytes).unwrap().0,
             ["1767225600123000000: x fluent.tag,7"]
         );
     }
@@ -600,7 +606,7 @@ mod tests {
     #[test]
     fn repeated_tag_counts_against_the_memory_limit() {
         let mut bytes = vec![0x92];
-        text(&mut bytes, &"t".repeat(250));
+        write_text(&mut bytes, &"t".repeat(250));
         bytes.extend([0xdc, 0x04, 0x00]);
         bytes.extend(b"\x92\x01\x80".repeat(1024));
         let read = |heap| {

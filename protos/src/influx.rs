@@ -76,7 +76,10 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
     let mut elements = ElementCounter::new(budget);
     let mut metrics = MetricsBuilder::new(times, budget);
     let mut reader = LineReader { text, at: 0 };
-    let (mut first, mut has_lines, mut dropped) = (None, false, 0);
+    let mut first_error = None;
+    let mut has_lines = false;
+    let mut dropped = 0;
+
     while reader.next_line() {
         let start = reader.at;
         elements.release();
@@ -86,9 +89,11 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
                 has_lines = true;
             }
             Err(LineError::Budget(error)) => return Err(error),
-            Err(LineError::Line(what)) => {
+            Err(LineError::Line(problem)) => {
                 let number = || text[..start].matches('\n').count() + 1;
-                first.get_or_insert_with(|| FormatError::new(format!("line {}: {what}", number())));
+                first_error.get_or_insert_with(|| {
+                    FormatError::new(format!("line {}: {problem}", number()))
+                });
                 dropped += 1;
                 // Rewind, because an unclosed quote consumes the following lines.
                 reader.at = start;
@@ -96,7 +101,8 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
             }
         }
     }
-    match (first, has_lines) {
+
+    match (first_error, has_lines) {
         (Some(error), false) => Err(error),
         (reason, _) => Ok(Translated {
             body: metrics.finish()?,
@@ -190,7 +196,7 @@ impl<'a> LineReader<'a> {
         elements: &mut ElementCounter,
         unit: u64,
     ) -> Result<InfluxLine<'a>, LineError> {
-        let wrong = LineError::Line;
+        let invalid = LineError::Line;
         let mut line = InfluxLine {
             measurement: self.name(b", "),
             tags: Vec::new(),
@@ -198,29 +204,34 @@ impl<'a> LineReader<'a> {
             time: None,
         };
         if line.measurement.is_empty() {
-            return Err(wrong("the measurement has no name"));
+            return Err(invalid("the measurement has no name"));
         }
+
         while self.take(b',') {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a tag is not a key=value pair"));
+                return Err(invalid("a tag is not a key=value pair"));
             }
             line.tags.push((key, self.name(b", ")));
         }
+
         self.skip(|byte| byte == b' ');
         loop {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a field is not a key=value pair"));
+                return Err(invalid("a field is not a key=value pair"));
             }
-            let value = self.value().ok_or_else(|| wrong("a field has no value"))?;
+            let value = self
+                .value()
+                .ok_or_else(|| invalid("a field has no value"))?;
             line.fields.push((key, value));
             if !self.take(b',') {
                 break;
             }
         }
+
         self.skip(|byte| matches!(byte, b' ' | b'\r'));
         let time = self.until(|byte| matches!(byte, b'\n' | b'\r' | b' '));
         self.skip(|byte| matches!(byte, b' ' | b'\r'));
@@ -229,11 +240,11 @@ impl<'a> LineReader<'a> {
                 .parse::<u64>()
                 .ok()
                 .map(|time| lenient::timestamp(time, unit));
-            line.time = Some(time.ok_or_else(|| wrong("the timestamp is not a number"))?);
+            line.time = Some(time.ok_or_else(|| invalid("the timestamp is not a number"))?);
         }
         match self.peek() {
             None | Some(b'\n') => Ok(line),
-            Some(_) => Err(wrong("unexpected data after the timestamp")),
+            Some(_) => Err(invalid("unexpected data after the timestamp")),
         }
     }
 
@@ -300,6 +311,7 @@ impl<'a> LineReader<'a> {
             self.at += 1;
             return Some(FieldValue::Text(text));
         }
+
         let text = self.until(|byte| matches!(byte, b',' | b' ' | b'\n' | b'\r'));
         if let Some(digits) = text.strip_suffix('i') {
             return digits.parse().ok().map(FieldValue::Int);
@@ -329,13 +341,16 @@ struct SeriesContext {
 }
 
 impl SeriesContext {
-    fn of(
+    fn from_line(
         line: &InfluxLine<'_>,
         times: Times,
         items: &mut RequestBuilder,
     ) -> Result<Self, FormatError> {
-        let (mut resource, mut scope) = (Resource::default(), InstrumentationScope::default());
-        let (mut point_attributes, mut is_delta) = (Vec::new(), false);
+        let mut resource = Resource::default();
+        let mut scope = InstrumentationScope::default();
+        let mut point_attributes = Vec::new();
+        let mut is_delta = false;
+
         for (key, value) in &line.tags {
             let attributes = match &**key {
                 "le" | "quantile" if line.measurement == PROMETHEUS => continue,
@@ -363,6 +378,7 @@ impl SeriesContext {
                 ..KeyValue::default()
             });
         }
+
         let start_time = line.fields.iter().find_map(|(name, value)| match value {
             FieldValue::Text(text) if name == "start_time" => (times.date)(text),
             _ => None,
@@ -420,12 +436,13 @@ impl MetricsBuilder {
 
     fn add(&mut self, line: &InfluxLine<'_>) -> Result<(), FormatError> {
         let time = line.time.unwrap_or(self.times.now);
-        let context = SeriesContext::of(line, self.times, &mut self.items)?;
+        let context = SeriesContext::from_line(line, self.times, &mut self.items)?;
         let retained = self.distributions.len();
         let is_done = match &*line.measurement {
             PROMETHEUS => self.add_prometheus(line, &context, time)?,
             _ => self.add_telegraf(line, &context, time)?,
         };
+
         if self.distributions.len() > retained {
             let tags = line.tags.iter();
             let tags = tags.map(|(key, value)| size_of::<KeyValue>() + key.len() + value.len());
@@ -435,6 +452,7 @@ impl MetricsBuilder {
         if is_done {
             return Ok(());
         }
+
         for (name, value) in &line.fields {
             if let Some(value) = value.number() {
                 let name = format!("{}_{name}", line.measurement);
@@ -464,6 +482,7 @@ impl MetricsBuilder {
                 return Ok(true);
             }
         }
+
         // Telegraf's statsd input reports timings as separate gauges.
         if line
             .tags
@@ -472,6 +491,7 @@ impl MetricsBuilder {
         {
             return Ok(false);
         }
+
         let [count, sum] = ["count", "sum"].map(|name| get(name).and_then(FieldValue::double));
         let bounds = line
             .fields
@@ -484,6 +504,7 @@ impl MetricsBuilder {
         if !has_count_and_sum || others > usize::from(get("start_time").is_some()) {
             return Ok(false);
         }
+
         let (buckets, quantiles) = if are_quantiles(&bounds) {
             (Vec::new(), bounds)
         } else {
@@ -517,6 +538,7 @@ impl MetricsBuilder {
             [(name, value)] => value.double().map(|value| (&**name, value)),
             _ => None,
         };
+
         if let (Some(bound), Some((name, count))) = (tag("le"), single) {
             let name = name.strip_suffix("_bucket").unwrap_or(name);
             self.distribution(name, line, context, time)
@@ -530,11 +552,13 @@ impl MetricsBuilder {
                 .push((quantile, value));
             return Ok(true);
         }
-        let ended = |suffix: &str| {
+
+        let field_with_suffix = |suffix: &str| {
             let mut fields = line.fields.iter();
             fields.find_map(|(name, value)| Some((name.strip_suffix(suffix)?, value.double()?)))
         };
-        if let (Some((name, count)), Some((other, sum))) = (ended("_count"), ended("_sum"))
+        if let (Some((name, count)), Some((other, sum))) =
+            (field_with_suffix("_count"), field_with_suffix("_sum"))
             && name == other
             && line.fields.len() == 2
         {
@@ -542,6 +566,7 @@ impl MetricsBuilder {
             (distribution.count, distribution.sum) = (Some(count), Some(sum));
             return Ok(true);
         }
+
         let [(name, value)] = &line.fields[..] else {
             return Ok(false);
         };
@@ -658,14 +683,16 @@ impl Distribution {
                 data_points: vec![point],
             });
         }
+
         let mut buckets = self.buckets.clone();
         buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
         let infinite = buckets.pop_if(|(bound, _)| bound.is_infinite());
-        let most = buckets.last().map_or(0.0, |(_, count)| *count);
+        let highest = buckets.last().map_or(0.0, |(_, count)| *count);
         let count = self
             .count
             .or(infinite.map(|(_, count)| count))
-            .unwrap_or(most);
+            .unwrap_or(highest);
+
         let mut below = 0;
         let mut bucket_counts = Vec::with_capacity(buckets.len() + 1);
         let all = buckets.iter().map(|(_, count)| *count).chain([count]);
@@ -673,6 +700,7 @@ impl Distribution {
             bucket_counts.push((count as u64).saturating_sub(below));
             below = below.max(count as u64);
         }
+
         let point = HistogramDataPoint {
             attributes,
             time_unix_nano: self.time,
@@ -696,7 +724,7 @@ mod tests {
 
     const NOW: u64 = 7;
 
-    fn read(lines: &str) -> Result<Vec<String>, FormatError> {
+    fn convert_lines(lines: &str) -> Result<Vec<String>, FormatError> {
         let times = Times {
             unit: 1_000,
             now: NOW,
@@ -704,7 +732,7 @@ mod tests {
         };
         let (body, _) = to_otlp(lines.as_bytes(), times, &Budget::default())?;
         let request = ExportMetricsServiceRequest::decode(&*body).unwrap();
-        let mut shown = Vec::new();
+        let mut rendered = Vec::new();
         let show = |attributes: &[KeyValue]| {
             let pairs = attributes.iter().map(|found| {
                 let Some(Value::StringValue(text)) = found.value.clone().unwrap().value else {
@@ -714,6 +742,7 @@ mod tests {
             });
             pairs.collect::<Vec<_>>().join(",")
         };
+
         for resource in request.resource_metrics {
             let context = show(&resource.resource.unwrap().attributes);
             for metric in resource
@@ -732,7 +761,8 @@ mod tests {
                     }
                     Data::Sum(sum) => {
                         let point = &sum.data_points[0];
-                        let (start, value) = (point.start_time_unix_nano, point.value.unwrap());
+                        let start = point.start_time_unix_nano;
+                        let value = point.value.unwrap();
                         let rest = format!(
                             "sum {value:?} since {start} {}",
                             sum.aggregation_temporality
@@ -741,27 +771,29 @@ mod tests {
                     }
                     Data::Histogram(histogram) => {
                         let point = &histogram.data_points[0];
-                        let (bounds, counts) = (&point.explicit_bounds, &point.bucket_counts);
+                        let bounds = &point.explicit_bounds;
+                        let counts = &point.bucket_counts;
                         let rest = format!("{bounds:?} {counts:?} {} {:?}", point.count, point.sum);
                         (point.attributes.clone(), rest)
                     }
                     Data::Summary(summary) => {
                         let point = &summary.data_points[0];
                         let values = point.quantile_values.iter();
-                        let values: Vec<_> = values.map(|it| (it.quantile, it.value)).collect();
+                        let values: Vec<_> =
+                            values.map(|point| (point.quantile, point.value)).collect();
                         let rest = format!("{values:?} {} {}", point.count, point.sum);
                         (point.attributes.clone(), rest)
                     }
                     other => panic!("{other:?}"),
                 };
-                shown.push(format!(
+                rendered.push(format!(
                     "{context}|{}{{{}}} {rest}",
                     metric.name,
                     show(&attributes)
                 ));
             }
         }
-        Ok(shown)
+        Ok(rendered)
     }
 
     #[test]
@@ -769,7 +801,7 @@ mod tests {
         let lines = "# comment\n\ncpu\\ all,host.name=h,a\\=b=c\\,d usage=1.5,n=3i,text=\"a \\\" b,\nc\",ok=t 12\r\n\
                      mem count=5i,free=2u\n";
         assert_eq!(
-            read(lines).unwrap(),
+            convert_lines(lines).unwrap(),
             [
                 "host.name=h|cpu all_usage{a=b=c,d} AsDouble(1.5)@12000",
                 "host.name=h|cpu all_n{a=b=c,d} AsInt(3)@12000",
@@ -787,7 +819,7 @@ mod tests {
         let histogram = "[0.05, 0.1, 0.2, 0.5, 1.0] [24054, 9390, 66948, 28997, 4599, 10332] 144320 Some(53423.0)";
         let summary = "[(0.01, 3102.0), (0.05, 3272.0), (0.5, 4773.0), (0.9, 9001.0), (0.99, 76656.0)] 2693 17560473";
         assert_eq!(
-            read(one).unwrap(),
+            convert_lines(one).unwrap(),
             [
                 "|cache{engine=0} AsDouble(23.9)@7",
                 "|requests{} sum AsDouble(3.0) since 3 1",
@@ -801,7 +833,7 @@ mod tests {
                    prometheus,code=200,le=1 took_bucket=133988\nprometheus,code=200,le=+Inf took_bucket=144320\n\
                    prometheus,quantile=0.5 rpc=4.5\nprometheus rpc_count=2,rpc_sum=9\nprometheus,code=200 age=2";
         assert_eq!(
-            read(two).unwrap(),
+            convert_lines(two).unwrap(),
             [
                 "|age{code=200} AsDouble(2.0)@7",
                 &format!("|took{{code=200}} {histogram}"),
@@ -818,9 +850,9 @@ mod tests {
             now: NOW,
             date: |_| None,
         };
-        let (_, wrong) = to_otlp(lines, times, &Budget::default()).unwrap();
-        assert_eq!(wrong.unwrap().to_string(), "line 2: a field has no value");
-        let read = read(str::from_utf8(lines).unwrap()).unwrap();
+        let (_, error) = to_otlp(lines, times, &Budget::default()).unwrap();
+        assert_eq!(error.unwrap().to_string(), "line 2: a field has no value");
+        let read = convert_lines(str::from_utf8(lines).unwrap()).unwrap();
         assert_eq!(read, ["|a_b{} AsDouble(1.0)@7", "|f_g{} AsDouble(2.0)@7"]);
         let budget = Budget {
             elements: 1,
@@ -841,8 +873,8 @@ mod tests {
             ("a b=1 now", "line 1: the timestamp is not a number"),
             ("a b=1 2 3", "line 1: unexpected data after"),
         ] {
-            let wrong = read(lines).unwrap_err().to_string();
-            assert!(wrong.starts_with(expected), "{lines}: {wrong}");
+            let error = convert_lines(lines).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{lines}: {error}");
         }
         assert_eq!(unit("n"), Some(1));
         assert_eq!(unit("d"), None);
@@ -852,7 +884,7 @@ mod tests {
     fn metric_type_does_not_depend_on_values() {
         let lines = "d 0.5=0,0.9=0,count=0,sum=0\nd 0.5=3,0.9=8,count=100,sum=400\nt,metric_type=timing count=2,sum=3";
         assert_eq!(
-            read(lines).unwrap(),
+            convert_lines(lines).unwrap(),
             [
                 "|t_count{metric_type=timing} AsDouble(2.0)@7",
                 "|t_sum{metric_type=timing} AsDouble(3.0)@7",

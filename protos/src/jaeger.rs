@@ -116,11 +116,12 @@ impl JaegerSpan {
             Some("internal") => SpanKind::Internal,
             _ => SpanKind::Unspecified,
         };
-        let status = status(&mut self.tags, kind);
+        let status = take_status(&mut self.tags, kind);
         let trace_state = self.tags.remove_text("w3c.tracestate").unwrap_or_default();
         let parent_span_id = self.parent();
         let others = self.references.into_iter();
         let others = others.filter(|other| !other.is_parent || other.span_id != parent_span_id);
+
         Span {
             trace_id: self.trace_id,
             span_id: self.span_id,
@@ -130,8 +131,8 @@ impl JaegerSpan {
             start_time_unix_nano: self.start,
             end_time_unix_nano: self.end,
             attributes: self.tags.into_inner(),
-            events: self.logs.into_iter().map(event).collect(),
-            links: others.map(link).collect(),
+            events: self.logs.into_iter().map(to_event).collect(),
+            links: others.map(to_link).collect(),
             flags: self.is_sampled.into(),
             status,
             parent_span_id,
@@ -154,11 +155,11 @@ impl JaegerSpan {
 }
 
 /// Placeholder for a tag value of an unknown type.
-fn unknown(number: impl std::fmt::Display) -> Value {
+fn unknown_value(number: impl std::fmt::Display) -> Value {
     Value::StringValue(format!("<Unknown Jaeger TagType {number}>"))
 }
 
-fn event((time, mut fields): (u64, AttributeMap)) -> Event {
+fn to_event((time, mut fields): (u64, AttributeMap)) -> Event {
     Event {
         time_unix_nano: time,
         name: fields.remove_text("event").unwrap_or_default(),
@@ -167,7 +168,7 @@ fn event((time, mut fields): (u64, AttributeMap)) -> Event {
     }
 }
 
-fn link(reference: SpanReference) -> Link {
+fn to_link(reference: SpanReference) -> Link {
     let kind = if reference.is_parent {
         "child_of"
     } else {
@@ -185,7 +186,7 @@ fn link(reference: SpanReference) -> Link {
 
 /// Derives the status from tags, in order of precedence: `error`, `otel.status_code`, the HTTP
 /// status.
-fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
+fn take_status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
     const HTTP_MESSAGE: &str = "http.status_message";
     let is_error = tags.get("error") == Some(&Value::BoolValue(true));
     if is_error {
@@ -198,6 +199,7 @@ fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
             message: message.unwrap_or_default(),
         });
     }
+
     if let Some(code) = tags.remove_text("otel.status_code") {
         return Some(Status {
             code: match code.to_ascii_uppercase().as_str() {
@@ -210,6 +212,7 @@ fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
                 .unwrap_or_default(),
         });
     }
+
     let code = tags.get("http.status_code");
     let code = match code.or_else(|| tags.get("http.response.status_code"))? {
         Value::IntValue(code) => *code,
@@ -217,8 +220,8 @@ fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
         _ => return None,
     };
     // A 4xx response is not an error for a server span.
-    let is_clients = kind == SpanKind::Server && (400..500).contains(&code);
-    let code = if is_clients {
+    let is_client_error = kind == SpanKind::Server && (400..500).contains(&code);
+    let code = if is_client_error {
         UNSET
     } else {
         status_of_http(code)

@@ -99,7 +99,7 @@ impl LatestPoints {
 impl<T> PointGroup<T> {
     fn new(fields: Fields<'_>, inside: u32) -> Self {
         Self {
-            head: join(fields.filter(|field| field.number != inside)),
+            head: concat_fields(fields.filter(|field| field.number != inside)),
             inside: IndexMap::new(),
         }
     }
@@ -121,8 +121,8 @@ impl LatestSeries {
         let data_fields = Fields::new(data.value.bytes()?);
         let head = data_fields.filter(|field| field.number != POINTS);
         Some(Self {
-            head: join(metric.fields().filter(|field| !is_data(field))),
-            data: (data.number, join(head)),
+            head: concat_fields(metric.fields().filter(|field| !is_data(field))),
+            data: (data.number, concat_fields(head)),
             points: IndexMap::new(),
         })
     }
@@ -144,19 +144,20 @@ impl LatestSeries {
             key.extend(point.start_time_unix_nano().to_le_bytes());
         }
         match self.points.entry(key.into()) {
-            Entry::Vacant(place) => {
-                place.insert(new);
+            Entry::Vacant(entry) => {
+                entry.insert(new);
                 None
             }
-            Entry::Occupied(mut place) if place.get().time < new.time => {
-                Some(place.insert(new).request)
+            Entry::Occupied(mut entry) if entry.get().time < new.time => {
+                Some(entry.insert(new).request)
             }
             Entry::Occupied(_) => Some(request),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
-        let (number, mut data) = (self.data.0, self.data.1.clone());
+        let number = self.data.0;
+        let mut data = self.data.1.clone();
         for point in self.points.values() {
             write_bytes(&mut data, POINTS, &point.message);
         }
@@ -166,7 +167,7 @@ impl LatestSeries {
     }
 }
 
-fn join<'a>(fields: impl Iterator<Item = Field<'a>>) -> Vec<u8> {
+fn concat_fields<'a>(fields: impl Iterator<Item = Field<'a>>) -> Vec<u8> {
     fields.flat_map(|field| field.raw).copied().collect()
 }
 
@@ -188,7 +189,8 @@ pub(crate) fn metric_identity(metric: Metric<'_>) -> Identity {
     write_bytes(&mut identity, 1, metric.name().as_bytes());
     write_bytes(&mut identity, 2, metric.unit().as_bytes());
     let kind = metric.kind().map_or(0, |kind| kind as u8);
-    let (temporality, is_monotonic) = (metric.temporality() as u8, metric.is_monotonic());
+    let temporality = metric.temporality() as u8;
+    let is_monotonic = metric.is_monotonic();
     identity.extend([kind, temporality, u8::from(is_monotonic)]);
     identity.into()
 }

@@ -49,13 +49,13 @@ pub struct Entry<'a>(&'a [u8]);
 /// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {
     let mut counts = Counts::default();
-    messages(request, 1, "has a truncated stream", &mut |stream| {
+    check_messages(request, 1, "has a truncated stream", &mut |stream| {
         counts.streams += 1;
-        messages(stream, 2, "has a truncated entry", &mut |entry| {
+        check_messages(stream, 2, "has a truncated entry", &mut |entry| {
             counts.entries += 1;
-            messages(entry, 1, "has a truncated timestamp", &mut check_fields)?;
+            check_messages(entry, 1, "has a truncated timestamp", &mut check_fields)?;
             let truncated = "has truncated structured metadata";
-            messages(entry, 3, truncated, &mut |pair| {
+            check_messages(entry, 3, truncated, &mut |pair| {
                 counts.pairs += 1;
                 check_fields(pair)
             })
@@ -65,10 +65,10 @@ pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {
 }
 
 fn check_fields(message: &[u8]) -> Result<(), PushRequestError> {
-    messages(message, 0, "has a truncated message", &mut |_| Ok(()))
+    check_messages(message, 0, "has a truncated message", &mut |_| Ok(()))
 }
 
-fn messages(
+fn check_messages(
     message: &[u8],
     number: u32,
     truncated: &'static str,
@@ -160,37 +160,39 @@ impl Writer {
         let number = |value: i64| u64::from_ne_bytes(value.to_ne_bytes());
         let numbers = [(0x08, number(seconds)), (0x10, number(nanoseconds))];
         let present = || numbers.iter().filter(|(_, value)| *value != 0);
+
         let time: usize = present().map(|(_, value)| 1 + varint::len(*value)).sum();
         let pairs: usize = metadata
             .clone()
-            .map(|(name, value)| sized(sized(name.len()) + sized(value.len())))
+            .map(|(name, value)| field_size(field_size(name.len()) + field_size(value.len())))
             .sum();
         let text = if line.is_empty() {
             0
         } else {
-            sized(line.len())
+            field_size(line.len())
         };
+
         let out = &mut self.stream;
-        key(out, 0x12, sized(time) + text + pairs);
-        key(out, 0x0a, time);
+        write_key(out, 0x12, field_size(time) + text + pairs);
+        write_key(out, 0x0a, time);
         for (tag, value) in present() {
             out.push(*tag);
             varint::write(out, *value);
         }
         if !line.is_empty() {
-            bytes(out, 0x12, line.as_bytes());
+            write_field(out, 0x12, line.as_bytes());
         }
         for (name, value) in metadata {
-            key(out, 0x1a, sized(name.len()) + sized(value.len()));
-            bytes(out, 0x0a, name.as_bytes());
-            bytes(out, 0x12, value.as_bytes());
+            write_key(out, 0x1a, field_size(name.len()) + field_size(value.len()));
+            write_field(out, 0x0a, name.as_bytes());
+            write_field(out, 0x12, value.as_bytes());
         }
         self.entries += 1;
     }
 
     /// Ends the current stream and gives it these labels.
     pub fn end_stream(&mut self, labels: &str) {
-        stream(&mut self.out, labels.as_bytes(), &[&self.stream]);
+        write_stream(&mut self.out, labels.as_bytes(), &[&self.stream]);
         self.stream.clear();
     }
 
@@ -212,28 +214,28 @@ impl Writer {
 }
 
 /// Encoded size of a length-delimited field with a one-byte tag.
-fn sized(length: usize) -> usize {
+fn field_size(length: usize) -> usize {
     1 + varint::len(length as u64) + length
 }
 
-fn key(out: &mut Vec<u8>, tag: u8, length: usize) {
+fn write_key(out: &mut Vec<u8>, tag: u8, length: usize) {
     out.push(tag);
     varint::write(out, length as u64);
 }
 
-fn bytes(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
-    key(out, tag, content.len());
+fn write_field(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
+    write_key(out, tag, content.len());
     out.extend_from_slice(content);
 }
 
 /// Appends a stream of encoded entries.
-fn stream(out: &mut Vec<u8>, labels: &[u8], entries: &[&[u8]]) {
+fn write_stream(out: &mut Vec<u8>, labels: &[u8], entries: &[&[u8]]) {
     let length: usize = entries.iter().map(|run| run.len()).sum();
     if length == 0 {
         return;
     }
-    key(out, 0x0a, sized(labels.len()) + length);
-    bytes(out, 0x0a, labels);
+    write_key(out, 0x0a, field_size(labels.len()) + length);
+    write_field(out, 0x0a, labels);
     for run in entries {
         out.extend_from_slice(run);
     }
@@ -242,21 +244,21 @@ fn stream(out: &mut Vec<u8>, labels: &[u8], entries: &[&[u8]]) {
 /// Merges requests. Each stream appears once, with its entries in request order.
 pub fn merge<B: AsRef<[u8]>>(requests: &[B]) -> Vec<u8> {
     let mut order: Vec<(&[u8], Vec<&[u8]>)> = Vec::new();
-    let mut places: HashMap<&[u8], usize> = HashMap::new();
-    for found in requests
+    let mut indexes: HashMap<&[u8], usize> = HashMap::new();
+    for source in requests
         .iter()
         .flat_map(|request| streams(request.as_ref()))
     {
-        let labels = found.labels();
-        let place = *places.entry(labels).or_insert_with(|| {
+        let labels = source.labels();
+        let index = *indexes.entry(labels).or_insert_with(|| {
             order.push((labels, Vec::new()));
             order.len() - 1
         });
-        order[place].1.extend(found.runs());
+        order[index].1.extend(source.runs());
     }
     let mut out = Vec::with_capacity(requests.iter().map(|one| one.as_ref().len()).sum());
     for (labels, entries) in &order {
-        stream(&mut out, labels, entries);
+        write_stream(&mut out, labels, entries);
     }
     out
 }
@@ -273,7 +275,7 @@ pub fn select(request: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
                 wanted(number - 1)
             })
             .collect();
-        stream(&mut out, found.labels(), &runs);
+        write_stream(&mut out, found.labels(), &runs);
     }
     out
 }
@@ -282,7 +284,8 @@ pub fn select(request: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
 /// possible.
 pub fn split_points(request: &[u8], bytes_max: usize) -> Vec<u64> {
     let mut split_points = Vec::new();
-    let (mut length, mut number) = (0, 0);
+    let mut length = 0;
+    let mut number = 0;
     for found in streams(request) {
         // Each of a stream's two length prefixes takes at most five bytes.
         let around = found.labels().len() + 12;
@@ -305,7 +308,7 @@ mod tests {
     use super::*;
 
     /// Builds a request from labels and lines.
-    fn request(streams: &[(&str, &[&str])]) -> Vec<u8> {
+    fn build_request(streams: &[(&str, &[&str])]) -> Vec<u8> {
         let mut writer = Writer::default();
         for (labels, lines) in streams {
             for (number, line) in lines.iter().enumerate() {
@@ -316,7 +319,7 @@ mod tests {
         writer.finish().0
     }
 
-    fn shown(request: &[u8]) -> Vec<(String, Vec<String>)> {
+    fn decode_lines(request: &[u8]) -> Vec<(String, Vec<String>)> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         streams(request)
             .map(|stream| {
@@ -392,25 +395,28 @@ mod tests {
 
     #[test]
     fn merge_joins_streams_in_order() {
-        let one = request(&[("{a}", &["1", "2"]), ("{b}", &["3"])]);
-        let two = request(&[("{b}", &["4"]), ("{c}", &["5"]), ("{a}", &["6"])]);
+        let one = build_request(&[("{a}", &["1", "2"]), ("{b}", &["3"])]);
+        let two = build_request(&[("{b}", &["4"]), ("{c}", &["5"]), ("{a}", &["6"])]);
         let merged = merge(&[one, two]);
         let together = [
             ("{a}", &["1", "2", "6"][..]),
             ("{b}", &["3", "4"]),
             ("{c}", &["5"]),
         ];
-        assert_eq!(shown(&merged), expected(&together));
+        assert_eq!(decode_lines(&merged), expected(&together));
         assert_eq!(check(&merged).unwrap().entries, 6);
     }
 
     #[test]
     fn select_keeps_only_wanted_entries() {
-        let check_fields = request(&[("{a}", &["0", "1"]), ("{b}", &["2"]), ("{c}", &["3"])]);
+        let check_fields = build_request(&[("{a}", &["0", "1"]), ("{b}", &["2"]), ("{c}", &["3"])]);
         for start in 0..4_u64 {
             for end in start + 1..=4 {
                 let cut = select(&check_fields, |entry| (start..end).contains(&entry));
-                let lines: Vec<String> = shown(&cut).into_iter().flat_map(|(_, l)| l).collect();
+                let lines: Vec<String> = decode_lines(&cut)
+                    .into_iter()
+                    .flat_map(|(_, l)| l)
+                    .collect();
                 let wanted: Vec<String> = (start..end).map(|n| n.to_string()).collect();
                 assert_eq!(lines, wanted);
             }
@@ -421,7 +427,7 @@ mod tests {
     fn split_parts_respect_size_limit() {
         let long = "x".repeat(100);
         let lines = vec![long.as_str(); 50];
-        let check_fields = request(&[("{a}", &lines), ("{b}", &lines)]);
+        let check_fields = build_request(&[("{a}", &lines), ("{b}", &lines)]);
         let split_points = split_points(&check_fields, 1000);
         assert!((10..=16).contains(&split_points.len()), "{split_points:?}");
         let mut start = 0;
@@ -430,7 +436,7 @@ mod tests {
             assert!(piece.len() <= 1000, "{}", piece.len());
             start = end;
         }
-        let singly = super::split_points(&request(&[("{a}", &["x", "y", "z"])]), 1);
+        let singly = super::split_points(&build_request(&[("{a}", &["x", "y", "z"])]), 1);
         assert_eq!(singly, [1, 2]);
     }
 }

@@ -62,7 +62,9 @@ pub fn json_tree_size(json: &[u8]) -> usize {
     if json.len() < SCANNED_BYTES_MIN {
         return 0;
     }
-    let (mut size, mut is_string, mut bytes) = (2 * json.len(), false, json.iter());
+    let mut size = 2 * json.len();
+    let mut is_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_string = !is_string,

@@ -48,7 +48,8 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(ValueHeader, usize)>, FormatE
         Some(digits.fold(0_u64, |number, digit| number << 8 | u64::from(*digit)))
     };
     let sized = |length: usize| Some((number(length)?, 1 + length));
-    let found = match *first {
+
+    let header = match *first {
         0..0x80 => Some((ValueHeader::Int(i64::from(*first)), 1)),
         0x80..0x90 => Some((ValueHeader::Map(u64::from(first & 0xf)), 1)),
         0x90..0xa0 => Some((ValueHeader::List(u64::from(first & 0xf)), 1)),
@@ -92,7 +93,7 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(ValueHeader, usize)>, FormatE
         }
         0xe0.. => Some((ValueHeader::Int(i64::from(first.cast_signed())), 1)),
     };
-    Ok(found)
+    Ok(header)
 }
 
 /// Reads values in sequence.

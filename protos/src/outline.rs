@@ -109,6 +109,7 @@ impl<'a> RequestOutline<'a> {
             own: own..self.own.len(),
             own_len,
         });
+
         for field in Fields::new(content).filter(|field| contains_leaves(level, field.number)) {
             let Some(inner) = field.value.bytes() else {
                 continue;
@@ -154,7 +155,8 @@ impl<'a> RequestOutline<'a> {
         let header = 1 + varint::len(self.body.len() as u64);
         let mut bytes = leaf.raw.len();
         // All leaves have the same depth, so ascending in step reaches the common ancestor.
-        let (mut old, mut new) = (previous.map(|leaf| leaf.parent), leaf.parent);
+        let mut old = previous.map(|leaf| leaf.parent);
+        let mut new = leaf.parent;
         while old != Some(new) {
             let wrapper = &self.wrappers[new as usize];
             bytes += wrapper.own_len + header;
@@ -193,8 +195,8 @@ impl<'a> RequestOutline<'a> {
         let mut chain = [ROOT; LEVELS];
         let chain = &mut chain[..self.leaf_level()];
         let mut next = index;
-        for place in chain.iter_mut().rev() {
-            *place = next;
+        for link in chain.iter_mut().rev() {
+            *link = next;
             next = self.wrappers[next as usize].parent;
         }
         let shared = open

@@ -43,7 +43,7 @@ const fn malformed<T>(reason: &'static str) -> Result<T, ProfileError> {
 /// # Errors
 /// Fails if a message is truncated or a required field is missing.
 pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {
-    let seen = walk(profile)?;
+    let seen = summarize_fields(profile)?;
     match seen {
         ProfileSummary { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
         ProfileSummary {
@@ -59,7 +59,7 @@ pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {
 /// Whether `head` looks like the start of a profile: it is mostly complete fields and includes a
 /// sample type. A valid profile can fail this test.
 pub fn is_profile_prefix(head: &[u8]) -> bool {
-    walk(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
+    summarize_fields(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
 }
 
 /// What was found before the first unreadable field.
@@ -72,9 +72,9 @@ struct ProfileSummary {
     rest: usize,
 }
 
-fn walk(mut profile: &[u8]) -> Result<ProfileSummary, ProfileError> {
+fn summarize_fields(mut profile: &[u8]) -> Result<ProfileSummary, ProfileError> {
     let mut seen = ProfileSummary::default();
-    while let Some((number, value, rest)) = next(profile) {
+    while let Some((number, value, rest)) = split_field(profile) {
         profile = rest;
         match (number, value) {
             (SAMPLE_TYPE | SAMPLE | MAPPING | LOCATION | FUNCTION, Value::Bytes(message)) => {
@@ -99,7 +99,7 @@ fn walk(mut profile: &[u8]) -> Result<ProfileSummary, ProfileError> {
 }
 
 /// Splits off the first field, with a fast path for short messages and strings.
-fn next(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
+fn split_field(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
     if let [key @ ..0x80, length @ ..0x80, rest @ ..] = profile
         && key & 7 == 2
     {

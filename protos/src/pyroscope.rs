@@ -27,14 +27,14 @@ pub struct Profile<'a> {
 /// # Errors
 /// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<(), &'static str> {
-    messages(request, &[1], |series| {
-        messages(series, &[LABEL, SAMPLE], |inner| {
-            messages(inner, &[1, 2], |_| Ok(()))
+    check_messages(request, &[1], |series| {
+        check_messages(series, &[LABEL, SAMPLE], |inner| {
+            check_messages(inner, &[1, 2], |_| Ok(()))
         })
     })
 }
 
-fn messages(
+fn check_messages(
     message: &[u8],
     numbers: &[u32],
     each: impl Fn(&[u8]) -> Result<(), &'static str>,
@@ -78,13 +78,15 @@ pub fn write<'l>(
     labels: impl Iterator<Item = (&'l str, &'l str)>,
     profile: &Profile<'_>,
 ) -> Vec<u8> {
-    let (mut series, mut label) = (Vec::new(), Vec::new());
+    let mut series = Vec::new();
+    let mut label = Vec::new();
     for (name, value) in labels {
         label.clear();
         write_bytes(&mut label, 1, name.as_bytes());
         write_bytes(&mut label, 2, value.as_bytes());
         write_bytes(&mut series, LABEL, &label);
     }
+
     // Lengths are computed first so that the large profile is copied only once.
     let sized = |length: usize| 1 + varint::len(length as u64) + length;
     let id = if profile.id.is_empty() {
@@ -94,6 +96,7 @@ pub fn write<'l>(
     };
     let sample = sized(profile.bytes.len()) + id;
     let whole = series.len() + sized(sample);
+
     let mut out = Vec::with_capacity(sized(whole));
     for (key, length) in [(1, whole), (SAMPLE, sample)] {
         varint::write(&mut out, u64::from(key) << 3 | 2);

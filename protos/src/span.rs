@@ -40,7 +40,9 @@ impl<'a> Span<'a> {
 
     /// Reads the trace ID and the start and end times in one pass.
     pub fn trace_id_and_times(self) -> (&'a [u8], Range<u64>) {
-        let (mut trace_id, mut start, mut end): (&[u8], _, _) = (&[], 0, 0);
+        let mut trace_id: &[u8] = &[];
+        let mut start = 0;
+        let mut end = 0;
         for field in self.fields() {
             match (field.value, field.number) {
                 (Value::Bytes(id), 1) => trace_id = id,
@@ -179,6 +181,7 @@ mod tests {
             ..Decoded::default()
         };
         encoded.extend(last.encode_to_vec());
+
         let span = Span::new(&encoded);
         let expected = SpanHead {
             span_id: span.span_id(),

@@ -58,7 +58,7 @@ pub fn split_mapped<'a>(
     }
     // A stable sort preserves item order within each part.
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
-    parts(signal, body, &outline)
+    build_parts(signal, body, &outline)
 }
 
 /// Like [`split`], but omits the part with the key `omitted` without copying it.
@@ -74,9 +74,9 @@ pub fn split_except<'a>(
     outline.leaves.retain(|leaf| leaf.bucket != omitted);
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
     if outline.leaves.len() == all {
-        parts(signal, body, &outline)
+        build_parts(signal, body, &outline)
     } else {
-        assemble(signal, &outline)
+        assemble_parts(signal, &outline)
     }
 }
 
@@ -88,7 +88,7 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<S
         items += 1;
         (items - 1) / items_max
     });
-    parts(signal, body, &outline)
+    build_parts(signal, body, &outline)
 }
 
 /// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
@@ -97,11 +97,13 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<S
 pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitPart> {
     let mut outline = RequestOutline::new(signal, body, SplitGranularity::Item, &mut |_| 0);
     if body.len() <= bytes_max {
-        return parts(signal, body, &outline);
+        return build_parts(signal, body, &outline);
     }
+
     let mut buckets = Vec::with_capacity(outline.leaves.len());
     let mut previous: Option<&LeafItem> = None;
-    let (mut bucket, mut bytes) = (0, 0);
+    let mut bucket = 0;
+    let mut bytes = 0;
     let mut repeatable = body.len() + REPEATED_BYTES_MAX;
     for leaf in &outline.leaves {
         let mut growth = outline.growth(previous, leaf);
@@ -115,26 +117,27 @@ pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<SplitP
         buckets.push(bucket);
         previous = Some(leaf);
     }
+
     for (leaf, bucket) in outline.leaves.iter_mut().zip(buckets) {
         leaf.bucket = bucket;
     }
     // Even a single part is reassembled, because dropping empty wrappers is what makes it fit.
-    assemble(signal, &outline)
+    assemble_parts(signal, &outline)
 }
 
 /// Builds one part per run of leaves in the same bucket. A single part is the original request.
-fn parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
+fn build_parts(signal: Signal, body: &Bytes, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
     match (outline.leaves.first(), outline.leaves.last()) {
         (Some(first), Some(last)) if first.bucket == last.bucket => vec![SplitPart {
             bucket: first.bucket,
             items: count_items(signal, body),
             body: body.clone(),
         }],
-        _ => assemble(signal, outline),
+        _ => assemble_parts(signal, outline),
     }
 }
 
-fn assemble(signal: Signal, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
+fn assemble_parts(signal: Signal, outline: &RequestOutline<'_>) -> Vec<SplitPart> {
     outline
         .leaves
         .chunk_by(|one, next| one.bucket == next.bucket)

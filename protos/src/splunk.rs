@@ -109,7 +109,7 @@ impl fmt::Display for HecError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} in event {}", self.text(), self.event)?;
         match &self.reason {
-            HecErrorKind::Format(why) => write!(formatter, ": {why}"),
+            HecErrorKind::Format(cause) => write!(formatter, ": {cause}"),
             _ => Ok(()),
         }
     }
@@ -160,8 +160,12 @@ pub fn events(
     let body = crate::lenient::decode_utf8(body);
     let mut parser = JsonParser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
     let mut elements = ElementCounter::new(budget);
-    let (mut items, mut others, mut count) = (RequestBuilder::new(budget), 0, 0);
-    let (mut invalid, mut first_error) = (0, None);
+    let mut items = RequestBuilder::new(budget);
+    let mut others = 0;
+    let mut count = 0;
+    let mut invalid = 0;
+    let mut first_error = None;
+
     let is_list = parser.peek() == Some(b'[');
     if is_list {
         let opened = parser.open(b'[', "an array");
@@ -176,6 +180,7 @@ pub fn events(
         if !has_more.map_err(|error| fail(count)(error.into()))? {
             break;
         }
+
         elements.release();
         let mut start = parser.clone();
         let added = match HecEvent::read(&mut parser, &mut elements) {
@@ -199,6 +204,7 @@ pub fn events(
         added.map_err(|error| fail(count)(error.into()))?;
         count += 1;
     }
+
     parser.end().map_err(|error| fail(count)(error.into()))?;
     if count == invalid {
         return Err(first_error.unwrap_or(fail(0)(HecErrorKind::NoData)));
@@ -234,6 +240,7 @@ pub fn raw(
     if lines.peek().is_none() {
         return Err(fail(HecErrorKind::NoData));
     }
+
     let event = HecEvent {
         origin,
         time,
@@ -269,23 +276,24 @@ impl HecEvent {
         let mut first = true;
         while let Some(key) = parser.key(first)? {
             first = false;
-            let place = ["host", "source", "sourcetype", "index"];
-            if let Some(place) = place.iter().position(|name| *name == key) {
+            let origin_keys = ["host", "source", "sourcetype", "index"];
+            if let Some(index) = origin_keys.iter().position(|name| *name == key) {
                 if !parser.null()? {
-                    event.origin[place] = parser.string()?.into_owned();
+                    event.origin[index] = parser.string()?.into_owned();
                 }
                 continue;
             }
             match &*key {
-                "time" => event.time = time(parser)?,
-                "event" => event.event = value(parser, elements, LEVELS)?,
+                "time" => event.time = read_time(parser)?,
+                "event" => event.event = read_value(parser, elements, LEVELS)?,
                 "fields" if !parser.null()? => {
-                    event.fields = object(parser, elements, LEVELS)?;
+                    event.fields = read_object(parser, elements, LEVELS)?;
                 }
                 "fields" => {}
                 _ => parser.skip()?,
             }
         }
+
         if event.fields.iter().any(|(_, value)| is_nested(value)) {
             return Err(HecErrorKind::Fields);
         }
@@ -368,6 +376,7 @@ impl HecEvent {
             let name = name.strip_prefix(METRIC)?;
             Some((name, value))
         });
+
         let is_dimension = |name: &str| {
             !name.is_empty()
                 && name != "_value"
@@ -378,6 +387,7 @@ impl HecEvent {
         let attributes = dimensions
             .map(|(name, value)| attribute(name.clone(), Value::StringValue(text_of(value))));
         let attributes: Vec<KeyValue> = attributes.collect();
+
         let mut values = single.into_iter().chain(several).peekable();
         if values.peek().is_none() {
             return items.drop_item(FormatError::new(
@@ -454,7 +464,7 @@ fn number_of(value: &Value) -> Option<number_data_point::Value> {
 }
 
 /// Reads a Unix timestamp from a number or string, as nanoseconds.
-fn time(parser: &mut JsonParser<'_>) -> Result<Option<u64>, HecErrorKind> {
+fn read_time(parser: &mut JsonParser<'_>) -> Result<Option<u64>, HecErrorKind> {
     if parser.null()? {
         return Ok(None);
     }
@@ -489,7 +499,7 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
 }
 
 /// Reads any value. Returns `None` for `null`.
-fn value(
+fn read_value(
     parser: &mut JsonParser<'_>,
     elements: &mut ElementCounter,
     levels: u32,
@@ -501,14 +511,15 @@ fn value(
     if let Some(value) = parser.bool()? {
         return Ok(Some(Value::BoolValue(value)));
     }
+
     let deeper = || {
-        let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
-        levels.checked_sub(1).ok_or_else(why)
+        let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
+        levels.checked_sub(1).ok_or_else(too_deep)
     };
     Ok(Some(match parser.peek() {
         Some(b'"') => Value::StringValue(parser.string()?.into_owned()),
         Some(b'{') => {
-            let values = object(parser, elements, deeper()?)?.into_iter();
+            let values = read_object(parser, elements, deeper()?)?.into_iter();
             let values = values.map(|(key, value)| attribute(key, value)).collect();
             Value::KvlistValue(KeyValueList { values })
         }
@@ -517,7 +528,7 @@ fn value(
             parser.open(b'[', "an array")?;
             let mut values = Vec::new();
             while parser.element(values.is_empty())? {
-                let value = value(parser, elements, levels)?;
+                let value = read_value(parser, elements, levels)?;
                 values.push(AnyValue { value });
             }
             Value::ArrayValue(ArrayValue { values })
@@ -533,16 +544,17 @@ fn value(
 }
 
 /// Reads the non-null members of an object.
-fn object(
+fn read_object(
     parser: &mut JsonParser<'_>,
     elements: &mut ElementCounter,
     levels: u32,
 ) -> Result<Vec<(String, Value)>, HecErrorKind> {
     parser.open(b'{', "an object")?;
-    let (mut members, mut first) = (Vec::new(), true);
+    let mut members = Vec::new();
+    let mut first = true;
     while let Some(key) = parser.key(first)? {
         first = false;
-        if let Some(value) = value(parser, elements, levels)? {
+        if let Some(value) = read_value(parser, elements, levels)? {
             members.push((key.into_owned(), value));
         }
     }
@@ -569,31 +581,32 @@ mod tests {
     }
 
     fn render(attributes: &[KeyValue]) -> String {
-        let shown = attributes.iter().map(|found| {
+        let rendered = attributes.iter().map(|found| {
             let value = found.value.as_ref().and_then(|value| value.value.as_ref());
             format!("{}={}", found.key, value.map(text_of).unwrap_or_default())
         });
-        shown.collect::<Vec<_>>().join(" ")
+        rendered.collect::<Vec<_>>().join(" ")
     }
 
     /// Resource, time, body and attributes of each record.
     fn records(body: &[u8]) -> Vec<String> {
         let request = ExportLogsServiceRequest::decode(body).unwrap();
-        let mut found = Vec::new();
+        let mut lines = Vec::new();
         for resource in request.resource_logs {
-            let place = render(&resource.resource.unwrap().attributes);
+            let origin = render(&resource.resource.unwrap().attributes);
             for record in resource
                 .scope_logs
                 .into_iter()
                 .flat_map(|scope| scope.log_records)
             {
                 let body = record.body.unwrap().value.unwrap();
-                let (time, fields) = (record.time_unix_nano, render(&record.attributes));
+                let time = record.time_unix_nano;
+                let fields = render(&record.attributes);
                 assert_eq!(record.observed_time_unix_nano, 9);
-                found.push(format!("{place}|{time}|{}|{fields}", text_of(&body)));
+                lines.push(format!("{origin}|{time}|{}|{fields}", text_of(&body)));
             }
         }
-        found
+        lines
     }
 
     #[test]
@@ -606,12 +619,12 @@ mod tests {
         "#;
         let found = events(Signal::Logs, body, &options(), &Budget::default()).unwrap();
         assert!(!found.has_others);
-        let place = "host.name=h com.splunk.source=s com.splunk.sourcetype=t com.splunk.index=i";
+        let origin = "host.name=h com.splunk.source=s com.splunk.sourcetype=t com.splunk.index=i";
         assert_eq!(
             records(&found.body),
             [
-                format!("{place}|1626886217296001000|one|a=1 b=[true 2.5]"),
-                format!("{place}|0|three|"),
+                format!("{origin}|1626886217296001000|one|a=1 b=[true 2.5]"),
+                format!("{origin}|0|three|"),
                 "|12000000000|two|".to_owned(),
             ]
         );
@@ -638,12 +651,13 @@ mod tests {
         assert!(found.has_others);
         let request = ExportMetricsServiceRequest::decode(&*found.body).unwrap();
         let metrics = &request.resource_metrics[0].scope_metrics[0].metrics;
-        let shown = metrics.iter().map(|metric| {
+        let rendered = metrics.iter().map(|metric| {
             let Some(Data::Gauge(gauge)) = &metric.data else {
                 panic!("{metric:?}");
             };
             let point = &gauge.data_points[0];
-            let (value, time) = (point.value.unwrap(), point.time_unix_nano);
+            let value = point.value.unwrap();
+            let time = point.time_unix_nano;
             format!(
                 "{}{{{}}}={value:?}@{time}",
                 metric.name,
@@ -651,13 +665,14 @@ mod tests {
             )
         });
         assert_eq!(
-            shown.collect::<Vec<_>>(),
+            rendered.collect::<Vec<_>>(),
             [
                 "cpu{core=0}=AsDouble(1.5)@2000000000",
                 "n{core=0}=AsInt(3)@2000000000",
                 "old{core=1}=AsInt(7)@9",
             ]
         );
+
         let found = events(Signal::Logs, body, &options(), &Budget::default()).unwrap();
         assert_eq!(records(&found.body), ["|0|log|"]);
     }
@@ -685,6 +700,7 @@ mod tests {
             let failure = found.unwrap_err();
             assert_eq!((failure.code(), failure.event()), (code, event), "{body}");
         }
+
         let deep = format!("{{\"event\": {}", "[".repeat(10_000));
         let found = events(
             Signal::Logs,

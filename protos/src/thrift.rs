@@ -115,6 +115,7 @@ impl<'a> ThriftReader<'a> {
             if head == 0 {
                 return Ok(());
             }
+
             let code = match self.protocol {
                 Protocol::Binary => {
                     number = self.i16()?;
@@ -128,6 +129,7 @@ impl<'a> ThriftReader<'a> {
                     head & 15
                 }
             };
+
             let kind = ThriftType::new(self.protocol, code)?;
             if self.protocol == Protocol::Compact && kind == ThriftType::Bool {
                 self.flag = Some(code == 1);
@@ -260,7 +262,8 @@ impl<'a> ThriftReader<'a> {
         };
         let length = length.filter(|length| *length <= self.rest.len() as u64);
         let [keys, values] = [keys, values].map(|code| ThriftType::new(self.protocol, code));
-        let (keys, values) = (keys?, values?);
+        let keys = keys?;
+        let values = values?;
         (0..length.ok_or_else(unexpected_end)?).try_for_each(|_| {
             self.skip(keys, levels)?;
             self.skip(values, levels)

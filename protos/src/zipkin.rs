@@ -95,11 +95,14 @@ pub fn translate(
         Ok(span) => span.add_to(spans, options),
         Err(error) => spans.drop_item(error),
     };
+
     match format {
-        Format::V1Json => json::v1(body, &mut elements, |span| add_v1(&mut spans, span)),
-        Format::V1Thrift => v1::thrift(body, &mut elements, |span| add_v1(&mut spans, Ok(span))),
-        Format::V2Json => json::v2(body, &mut elements, |span| add_v2(&mut spans, span)),
-        Format::V2Proto => proto::v2(body, &mut elements, |span| add_v2(&mut spans, span)),
+        Format::V1Json => json::read_v1(body, &mut elements, |span| add_v1(&mut spans, span)),
+        Format::V1Thrift => {
+            v1::read_thrift(body, &mut elements, |span| add_v1(&mut spans, Ok(span)))
+        }
+        Format::V2Json => json::read_v2(body, &mut elements, |span| add_v2(&mut spans, span)),
+        Format::V2Proto => proto::read_v2(body, &mut elements, |span| add_v2(&mut spans, span)),
     }?;
     match spans.into_translated() {
         Translated {
@@ -175,13 +178,15 @@ impl ZipkinSpan {
         {
             self.kind = SpanKind::Internal;
         }
-        let status = status(&mut tags);
-        let links = links(&mut tags);
+
+        let status = take_status(&mut tags);
+        let links = take_links(&mut tags);
         if options.parse_string_tags {
             let pairs = tags.into_inner().into_iter();
-            let pairs = pairs.filter_map(|pair| Some((pair.key, typed(pair.value?.value?))));
+            let pairs = pairs.filter_map(|pair| Some((pair.key, infer_type(pair.value?.value?))));
             tags = AttributeMap::new(pairs.collect());
         }
+
         self.local
             .describe(&mut tags, ["net.host.ip", "net.host.port"]);
         if !self.remote.service.is_empty() {
@@ -195,6 +200,7 @@ impl ZipkinSpan {
         if self.parent_id == self.id {
             self.parent_id.clear();
         }
+
         Span {
             trace_id: self.trace_id,
             span_id: self.id,
@@ -202,10 +208,10 @@ impl ZipkinSpan {
             trace_state,
             name: self.name,
             kind: self.kind.into(),
-            start_time_unix_nano: nanoseconds(self.timestamp),
-            end_time_unix_nano: nanoseconds(self.timestamp.saturating_add(self.duration)),
+            start_time_unix_nano: to_nanoseconds(self.timestamp),
+            end_time_unix_nano: to_nanoseconds(self.timestamp.saturating_add(self.duration)),
             attributes: tags.into_inner(),
-            events: self.annotations.into_iter().map(event).collect(),
+            events: self.annotations.into_iter().map(to_event).collect(),
             links,
             status,
             ..Span::default()
@@ -213,7 +219,7 @@ impl ZipkinSpan {
     }
 }
 
-fn nanoseconds(microseconds: u64) -> u64 {
+fn to_nanoseconds(microseconds: u64) -> u64 {
     lenient::timestamp(microseconds, lenient::MICROSECOND)
 }
 
@@ -221,7 +227,7 @@ fn resource_of(service: &str, tags: &mut AttributeMap) -> Resource {
     let source = tags
         .remove_text(SERVICE_SOURCE)
         .filter(|source| !source.is_empty());
-    let mut attributes = tags.take(resource::has);
+    let mut attributes = tags.take(resource::is_resource_tag);
     if !service.is_empty() && service != NO_SERVICE {
         attributes.put_text(source.as_deref().unwrap_or("service.name"), service);
     }
@@ -231,7 +237,7 @@ fn resource_of(service: &str, tags: &mut AttributeMap) -> Resource {
     }
 }
 
-fn status(tags: &mut AttributeMap) -> Option<Status> {
+fn take_status(tags: &mut AttributeMap) -> Option<Status> {
     let mut status = tags.remove_text("otel.status_code").map(|code| Status {
         // The Collector's spelling differs from the specification's.
         code: match code.as_str() {
@@ -255,12 +261,12 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
 
 /// Extracts links from tags such as `otlp.link.0`, formatted as
 /// `trace id|span id|trace state|{attributes}|dropped attributes`.
-fn links(tags: &mut AttributeMap) -> Vec<Link> {
+fn take_links(tags: &mut AttributeMap) -> Vec<Link> {
     let mut links = Vec::new();
     for number in 0..LINKS_MAX {
         let key = format!("otlp.link.{number}");
         let Some(text) = tags.text(&key) else { break };
-        if let Some(link) = link(&text) {
+        if let Some(link) = parse_link(&text) {
             links.push(link);
             tags.remove(&key);
         }
@@ -268,13 +274,13 @@ fn links(tags: &mut AttributeMap) -> Vec<Link> {
     links
 }
 
-fn link(text: &str) -> Option<Link> {
+fn parse_link(text: &str) -> Option<Link> {
     let mut parts = text.splitn(4, '|');
     let [trace_id, span_id, state] = [parts.next()?, parts.next()?, parts.next()?];
-    let (attributes, dropped) = described(parts.next()?)?;
+    let (attributes, dropped) = parse_attributes(parts.next()?)?;
     Some(Link {
-        trace_id: json::id(trace_id.trim_matches('"'), 16)?,
-        span_id: json::id(span_id.trim_matches('"'), 8)?,
+        trace_id: json::parse_id(trace_id.trim_matches('"'), 16)?,
+        span_id: json::parse_id(span_id.trim_matches('"'), 8)?,
         trace_state: state.to_owned(),
         attributes: attributes.into_inner(),
         dropped_attributes_count: dropped,
@@ -283,19 +289,19 @@ fn link(text: &str) -> Option<Link> {
 }
 
 /// Parses `{attributes}|dropped attributes`. Strings in the attributes may contain `|`.
-fn described(text: &str) -> Option<(AttributeMap, u32)> {
+fn parse_attributes(text: &str) -> Option<(AttributeMap, u32)> {
     let (attributes, dropped) = text.rsplit_once('|')?;
     Some((json::attributes(attributes)?, dropped.parse().ok()?))
 }
 
 /// Converts an annotation, which is either a name or a Collector-encoded event:
 /// `name|{attributes}|dropped attributes`.
-fn event((time, text): (u64, String)) -> Event {
+fn to_event((time, text): (u64, String)) -> Event {
     let parts = text.split_once('|');
-    let found = parts.and_then(|(name, rest)| Some((name.to_owned(), described(rest)?)));
+    let found = parts.and_then(|(name, rest)| Some((name.to_owned(), parse_attributes(rest)?)));
     let (name, (attributes, dropped)) = found.unwrap_or((text, Default::default()));
     Event {
-        time_unix_nano: nanoseconds(time),
+        time_unix_nano: to_nanoseconds(time),
         name,
         attributes: attributes.into_inner(),
         dropped_attributes_count: dropped,
@@ -303,7 +309,7 @@ fn event((time, text): (u64, String)) -> Event {
 }
 
 /// Converts a string that looks like a number or boolean.
-fn typed(value: Value) -> Value {
+fn infer_type(value: Value) -> Value {
     let Value::StringValue(text) = value else {
         return value;
     };

@@ -7,7 +7,7 @@ use protos::prometheus::LabelSet;
 use protos::prometheus::exposition::{Entry, Format, Options, Parser};
 
 /// Returns each entry's raw bytes and labels, and the error if there is one.
-fn read(format: Format, body: &[u8], chunk: usize) -> (Vec<String>, Option<String>) {
+fn parse_in_chunks(format: Format, body: &[u8], chunk: usize) -> (Vec<String>, Option<String>) {
     let options = Options {
         line_bytes: 4096,
         ..Options::default()
@@ -16,6 +16,7 @@ fn read(format: Format, body: &[u8], chunk: usize) -> (Vec<String>, Option<Strin
     let mut entries = Vec::new();
     let mut set = LabelSet::new();
     let mut last = Vec::new();
+
     for piece in body.chunks(chunk).map(Some).chain([None]) {
         match piece {
             Some(piece) => parser.feed(piece),
@@ -42,8 +43,8 @@ fn read(format: Format, body: &[u8], chunk: usize) -> (Vec<String>, Option<Strin
 fuzz_target!(|input: (u8, Vec<u8>)| {
     let (chunk, body) = input;
     for format in [Format::Text, Format::OpenMetrics, Format::Protobuf] {
-        let whole = read(format, &body, usize::MAX);
-        let pieces = read(format, &body, usize::from(chunk) + 1);
+        let whole = parse_in_chunks(format, &body, usize::MAX);
+        let pieces = parse_in_chunks(format, &body, usize::from(chunk) + 1);
         assert_eq!(whole, pieces, "{format:?}");
     }
 });

@@ -7,9 +7,11 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use protos::{Budget, SplitGranularity, SplitPart, Signal, check, merge, split, split_bytes, split_items};
+use protos::{
+    Budget, Signal, SplitGranularity, SplitPart, check, merge, split, split_bytes, split_items,
+};
 
-fn verify(signal: Signal, items: u64, parts: &[SplitPart]) {
+fn verify_parts(signal: Signal, items: u64, parts: &[SplitPart]) {
     for part in parts {
         let counts = check(signal, &part.body, &Budget::UNLIMITED).expect("a part is valid");
         assert_eq!(counts.items, part.items);
@@ -27,14 +29,18 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
         let Ok(counts) = check(signal, &body, &Budget::UNLIMITED) else {
             continue;
         };
-        for grain in [SplitGranularity::Resource, SplitGranularity::Entry, SplitGranularity::Item] {
+        for grain in [
+            SplitGranularity::Resource,
+            SplitGranularity::Entry,
+            SplitGranularity::Item,
+        ] {
             let key = |leaf: &[u8]| leaf.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 3;
-            verify(signal, counts.items, &split(signal, &body, grain, key));
+            verify_parts(signal, counts.items, &split(signal, &body, grain, key));
         }
         let items_max = NonZeroU64::new(u64::from(items_max)).unwrap_or(NonZeroU64::MIN);
         let parts = split_items(signal, &body, items_max);
         assert!(parts.iter().all(|part| part.items <= items_max.get()));
-        verify(signal, counts.items, &parts);
+        verify_parts(signal, counts.items, &parts);
         let bytes_max = usize::from(bytes_max);
         let parts = split_bytes(signal, &body, bytes_max);
         assert!(
@@ -42,6 +48,6 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
                 .iter()
                 .all(|part| part.items == 1 || part.body.len() <= bytes_max)
         );
-        verify(signal, counts.items, &parts);
+        verify_parts(signal, counts.items, &parts);
     }
 });

@@ -20,11 +20,11 @@ fuzz_target!(|body: &[u8]| {
         let Ok(accepted) = accept(version, body, &Budget::UNLIMITED) else {
             continue;
         };
-        let kept = accepted.body.unwrap_or_else(|| body.to_vec());
-        let again =
-            accept(Version::V1, &kept, &Budget::UNLIMITED).expect("the accepted part is valid");
+        let valid_body = accepted.body.unwrap_or_else(|| body.to_vec());
+        let again = accept(Version::V1, &valid_body, &Budget::UNLIMITED)
+            .expect("the accepted part is valid");
         assert_eq!((again.written, again.rejected), (accepted.written, 0));
-        let translated = Translator::new().translate(&kept);
+        let translated = Translator::new().translate(&valid_body);
         let back =
             accept(Version::V2, &translated, &Budget::UNLIMITED).expect("the 2.0 request is valid");
         assert_eq!(back.written.samples, accepted.written.samples);

@@ -55,19 +55,21 @@ pub(super) struct FilteredRequest {
 
 /// Removes invalid items from a validated request. Returns `None` if there are none.
 pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<FilteredRequest> {
-    let (mut items, mut reason) = (0, None);
-    let mut refuse = |count: u64, why: InvalidReason| {
+    let mut items = 0;
+    let mut reason = None;
+    let mut refuse = |count: u64, cause: InvalidReason| {
         items += count;
         if count > 0 {
-            reason.get_or_insert(why);
+            reason.get_or_insert(cause);
         }
     };
+
     let body = edit(signal, body, |resource| {
         resource.each(&mut |scope| {
             scope.each(&mut |entry| {
                 let fault = match signal {
-                    Signal::Logs => ids(entry.bytes(), 9, 10),
-                    Signal::Traces => span(entry.bytes()),
+                    Signal::Logs => check_ids(entry.bytes(), 9, 10),
+                    Signal::Traces => check_span(entry.bytes()),
                     Signal::Metrics => {
                         let metric = Metric::new(entry.bytes());
                         if metric.name().is_empty() {
@@ -78,7 +80,7 @@ pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<FilteredRequest> {
                         return entry.each(&mut |point| {
                             let number = exemplars.unwrap_or_default();
                             let mut all = field::all(point.bytes(), number);
-                            if let Some(fault) = all.find_map(|one| ids(one, 5, 4)) {
+                            if let Some(fault) = all.find_map(|one| check_ids(one, 5, 4)) {
                                 refuse(1, fault);
                                 point.remove();
                             }
@@ -92,6 +94,7 @@ pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<FilteredRequest> {
             });
         });
     })?;
+
     Some(FilteredRequest {
         body,
         items,
@@ -99,21 +102,22 @@ pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<FilteredRequest> {
     })
 }
 
-fn span(span: &[u8]) -> Option<InvalidReason> {
+fn check_span(span: &[u8]) -> Option<InvalidReason> {
     let is_set = |number| field::bytes(span, number).is_some_and(|id| id.iter().any(|b| *b != 0));
-    ids(span, 1, 2)
-        .or_else(|| ids(span, 1, 4))
-        .or_else(|| field::all(span, 13).find_map(|link| ids(link, 1, 2)))
+    check_ids(span, 1, 2)
+        .or_else(|| check_ids(span, 1, 4))
+        .or_else(|| field::all(span, 13).find_map(|link| check_ids(link, 1, 2)))
         .or_else(|| (!is_set(1)).then_some(InvalidReason::NoTraceId))
         .or_else(|| (!is_set(2)).then_some(InvalidReason::NoSpanId))
 }
 
 /// Checks the lengths of the IDs in the given fields.
-fn ids(message: &[u8], trace: u32, span: u32) -> Option<InvalidReason> {
+fn check_ids(message: &[u8], trace: u32, span: u32) -> Option<InvalidReason> {
     Fields::new(message).find_map(|field| {
         let length = field.value.bytes()?.len();
-        let is_wrong = |number, wanted| field.number == number && length != 0 && length != wanted;
-        match (is_wrong(trace, TRACE_ID), is_wrong(span, SPAN_ID)) {
+        let is_invalid =
+            |number, expected| field.number == number && length != 0 && length != expected;
+        match (is_invalid(trace, TRACE_ID), is_invalid(span, SPAN_ID)) {
             (true, _) => Some(InvalidReason::TraceId(length)),
             (_, true) => Some(InvalidReason::SpanId(length)),
             _ => None,

@@ -28,17 +28,17 @@ fn is_good_span(span: &Span) -> bool {
 
 /// Keeps only the valid data points of a metric.
 fn retain_valid_points(metric: &mut Metric) {
-    let is_good = |exemplars: &[Exemplar]| {
+    let is_valid = |exemplars: &[Exemplar]| {
         exemplars
             .iter()
             .all(|one| is_id(&one.trace_id, 16) && is_id(&one.span_id, 8))
     };
     match &mut metric.data {
-        Some(Data::Gauge(data)) => data.data_points.retain(|point| is_good(&point.exemplars)),
-        Some(Data::Sum(data)) => data.data_points.retain(|point| is_good(&point.exemplars)),
-        Some(Data::Histogram(data)) => data.data_points.retain(|point| is_good(&point.exemplars)),
+        Some(Data::Gauge(data)) => data.data_points.retain(|point| is_valid(&point.exemplars)),
+        Some(Data::Sum(data)) => data.data_points.retain(|point| is_valid(&point.exemplars)),
+        Some(Data::Histogram(data)) => data.data_points.retain(|point| is_valid(&point.exemplars)),
         Some(Data::ExponentialHistogram(data)) => {
-            data.data_points.retain(|point| is_good(&point.exemplars));
+            data.data_points.retain(|point| is_valid(&point.exemplars));
         }
         Some(Data::Summary(_)) | None => {}
     }
@@ -127,7 +127,7 @@ fn has_points(data: &Data) -> bool {
 }
 
 /// Builds a request with one span that has these fields.
-fn request(span: &[u8]) -> Vec<u8> {
+fn span_request(span: &[u8]) -> Vec<u8> {
     let wrap =
         |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
     wrap(1, &wrap(2, &wrap(2, span)))
@@ -135,12 +135,11 @@ fn request(span: &[u8]) -> Vec<u8> {
 
 #[test]
 fn rejection_reasons_are_reported() {
-    let (trace, span) = (
-        [&[0x0a, 16][..], &[1; 16]].concat(),
-        [&[0x12, 8][..], &[1; 8]].concat(),
-    );
+    let trace = [&[0x0a, 16][..], &[1; 16]].concat();
+    let span = [&[0x12, 8][..], &[1; 8]].concat();
     let zeros = [&[0x12, 8][..], &[0; 8]].concat();
-    for (fields, words) in [
+
+    for (fields, message) in [
         (&[&trace[..], &span][..], None),
         (&[&span, &trace], None),
         (&[&trace], Some("a span has no span id")),
@@ -162,14 +161,14 @@ fn rejection_reasons_are_reported() {
     ] {
         let accepted = accept(
             Signal::Traces,
-            &request(&fields.concat()),
+            &span_request(&fields.concat()),
             &Budget::default(),
         );
         let accepted = accepted.unwrap();
         let reason = accepted.reason.map(|reason| reason.to_string());
-        assert_eq!(reason.as_deref(), words, "{fields:x?}");
-        assert_eq!(accepted.rejected, u64::from(words.is_some()));
-        assert_eq!(accepted.body.is_some(), words.is_some());
+        assert_eq!(reason.as_deref(), message, "{fields:x?}");
+        assert_eq!(accepted.rejected, u64::from(message.is_some()));
+        assert_eq!(accepted.body.is_some(), message.is_some());
     }
 }
 
@@ -177,10 +176,10 @@ fn rejection_reasons_are_reported() {
 fn invalid_utf8_is_replaced() {
     // Severity text and a nested attribute.
     let record = b"\x1a\x03a\xffb\x32\x0e\x0a\x02\xc3(\x12\x08\x2a\x06\x0a\x04\x0a\x02\xe2\x82";
-    let accepted = accept(Signal::Logs, &request(record), &Budget::default()).unwrap();
+    let accepted = accept(Signal::Logs, &span_request(record), &Budget::default()).unwrap();
     let valid = b"\x1a\x03a?b\x32\x0e\x0a\x02?(\x12\x08\x2a\x06\x0a\x04\x0a\x02??";
-    assert_eq!(accepted.body, Some(request(valid)));
+    assert_eq!(accepted.body, Some(span_request(valid)));
     assert_eq!((accepted.counts.items, accepted.rejected), (1, 0));
-    let broken = &request(record)[..20];
+    let broken = &span_request(record)[..20];
     assert!(accept(Signal::Logs, broken, &Budget::default()).is_err());
 }

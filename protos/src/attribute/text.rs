@@ -147,6 +147,7 @@ mod tests {
             })
             .into(),
         };
+
         let table = [
             (Value::StringValue("<x>".to_owned()), "<x>"),
             (Value::BoolValue(false), "false"),
@@ -163,6 +164,7 @@ mod tests {
             (Value::ArrayValue(list), r#"[1,"a<\"\n\u2028",null]"#),
             (Value::KvlistValue(map), r#"{"a":1.5,"b":true}"#),
         ];
+
         for (given, expected) in table {
             let encoded = value(given).encode_to_vec();
             let mut text = String::new();

@@ -12,7 +12,7 @@ const WINDOW_BYTES: usize = 144;
 /// Returns the length of the field at the start of `bytes` if it has this tag and is a `KeyValue`
 /// with a valid simple scalar. Bytes after the field are read but ignored.
 #[inline(always)]
-pub(super) fn plain(bytes: &[u8], key: u8) -> Option<usize> {
+pub(super) fn plain_length(bytes: &[u8], key: u8) -> Option<usize> {
     let field = bytes.first_chunk::<WINDOW_BYTES>()?;
     let [first, length, 0x0a, name, ..] = *field else {
         return None;
@@ -20,12 +20,15 @@ pub(super) fn plain(bytes: &[u8], key: u8) -> Option<usize> {
     if first != key || length | name >= 0x80 {
         return None;
     }
-    let (end, value) = (2 + usize::from(length), 4 + usize::from(name & 0x7f));
+
+    let end = 2 + usize::from(length);
+    let value = 4 + usize::from(name & 0x7f);
     let content = length.checked_sub(name + 6)?;
     let head = u32::from_le_bytes(*field[value..].first_chunk()?);
     if head & 0xffff != 0x12 | u32::from(content + 2) << 8 {
         return None;
     }
+
     let [_, _, kind, next] = head.to_le_bytes();
     let ascii = match (kind, content) {
         (0x0a, _) if next == content => end,

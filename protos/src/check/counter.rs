@@ -68,8 +68,8 @@ impl BudgetCounter {
     /// Checks an optional ID of `length` bytes.
     #[inline(always)]
     pub(super) fn id(&mut self, id: &[u8], length: u8) {
-        let is_good = id.is_empty() || id.len() == usize::from(length);
-        self.counts.invalid = self.counts.invalid.wrapping_add(u64::from(!is_good));
+        let is_valid = id.is_empty() || id.len() == usize::from(length);
+        self.counts.invalid = self.counts.invalid.wrapping_add(u64::from(!is_valid));
     }
 
     /// Checks a required trace or span ID of `length` bytes.
@@ -79,18 +79,18 @@ impl BudgetCounter {
             (Some(first), Some(last)) => u64::from_ne_bytes(*first) | u64::from_ne_bytes(*last),
             _ => 0,
         };
-        let is_good = id.len() == usize::from(length) && bits != 0;
-        self.identify(is_good, if length == 8 { 1 } else { 2 });
+        let is_valid = id.len() == usize::from(length) && bits != 0;
+        self.identify(is_valid, if length == 8 { 1 } else { 2 });
     }
 
     /// Records a required name.
-    pub(super) fn required_name(&mut self, is_good: bool) {
-        self.identify(is_good, ALL);
+    pub(super) fn required_name(&mut self, is_valid: bool) {
+        self.identify(is_valid, ALL);
     }
 
     #[inline(always)]
-    fn identify(&mut self, is_good: bool, part: u8) {
-        if !is_good {
+    fn identify(&mut self, is_valid: bool, part: u8) {
+        if !is_valid {
             self.counts.invalid = self.counts.invalid.wrapping_add(1);
             return;
         }
@@ -140,39 +140,40 @@ mod tests {
     use crate::{Budget, Signal, arbitrary, check};
 
     /// Heap size of a vector, with `inner` measuring each element.
-    fn list<T>(list: &Vec<T>, inner: impl Fn(&T) -> usize) -> usize {
+    fn list_size<T>(list: &Vec<T>, inner: impl Fn(&T) -> usize) -> usize {
         list.capacity() * size_of::<T>() + list.iter().map(inner).sum::<usize>()
     }
 
-    fn value(value: &AnyValue) -> usize {
+    fn value_size(value: &AnyValue) -> usize {
         match &value.value {
             Some(Value::StringValue(text)) => text.capacity(),
             Some(Value::BytesValue(bytes)) => bytes.capacity(),
-            Some(Value::ArrayValue(values)) => list(&values.values, self::value),
-            Some(Value::KvlistValue(values)) => list(&values.values, attribute),
+            Some(Value::ArrayValue(values)) => list_size(&values.values, value_size),
+            Some(Value::KvlistValue(values)) => list_size(&values.values, attribute_size),
             _ => 0,
         }
     }
 
-    fn attribute(attribute: &KeyValue) -> usize {
-        attribute.key.capacity() + attribute.value.as_ref().map_or(0, value)
+    fn attribute_size(attribute: &KeyValue) -> usize {
+        attribute.key.capacity() + attribute.value.as_ref().map_or(0, value_size)
     }
 
     /// Heap size of a decoded request.
-    fn held(request: &ExportLogsServiceRequest) -> usize {
-        list(&request.resource_logs, |logs| {
+    fn request_size(request: &ExportLogsServiceRequest) -> usize {
+        list_size(&request.resource_logs, |logs| {
             let resource = logs.resource.as_ref().map_or(0, |resource| {
-                list(&resource.attributes, attribute)
-                    + list(&resource.entity_refs, |entity| {
-                        list(&entity.id_keys, String::capacity)
-                            + list(&entity.description_keys, String::capacity)
+                list_size(&resource.attributes, attribute_size)
+                    + list_size(&resource.entity_refs, |entity| {
+                        list_size(&entity.id_keys, String::capacity)
+                            + list_size(&entity.description_keys, String::capacity)
                     })
             });
-            let scopes = list(&logs.scope_logs, |logs| {
+            let scopes = list_size(&logs.scope_logs, |logs| {
                 let scope = logs.scope.as_ref();
-                scope.map_or(0, |scope| list(&scope.attributes, attribute))
-                    + list(&logs.log_records, |record| {
-                        record.body.as_ref().map_or(0, value) + list(&record.attributes, attribute)
+                scope.map_or(0, |scope| list_size(&scope.attributes, attribute_size))
+                    + list_size(&logs.log_records, |record| {
+                        record.body.as_ref().map_or(0, value_size)
+                            + list_size(&record.attributes, attribute_size)
                     })
             });
             resource + scopes
@@ -187,7 +188,7 @@ mod tests {
     fn assert_near(request: &ExportLogsServiceRequest) {
         let body = request.encode_to_vec();
         let counts = check(Signal::Logs, &body, &Budget::UNLIMITED).unwrap();
-        let held = held(&ExportLogsServiceRequest::decode(&body[..]).unwrap()) as u64;
+        let held = request_size(&ExportLogsServiceRequest::decode(&body[..]).unwrap()) as u64;
         let estimate = counts.heap_estimate;
         assert!(held <= 2 * estimate, "holds {held}, estimated {estimate}");
         let most = ABOVE_MAX * held + body.len() as u64;

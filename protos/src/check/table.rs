@@ -76,7 +76,7 @@ static TABLES: [MessageTable; MessageName::ALL.len()] = {
 
 impl MessageTable {
     #[inline(always)]
-    pub(super) fn of(name: MessageName) -> &'static Self {
+    pub(super) fn for_message(name: MessageName) -> &'static Self {
         &TABLES[name as usize]
     }
 
@@ -90,15 +90,17 @@ impl MessageTable {
             }
             key += 1;
         }
+
         let fields = name.fields();
         let mut index = 0;
         while index < fields.len() {
-            fill(&mut actions, &fields[index], name.identity());
+            fill_actions(&mut actions, &fields[index], name.identity());
             index += 1;
         }
+
         Self {
             actions,
-            heap: GROWTH as u32 * size(name) as u32,
+            heap: GROWTH as u32 * decoded_size(name) as u32,
             is_item: name.is_item(),
             marks: match (name.is_resource(), name.identity()) {
                 (true, _) => RESOURCE,
@@ -126,7 +128,7 @@ impl MessageTable {
 }
 
 /// Fills in the rows of one field. `identity` lists the message's required fields.
-const fn fill(actions: &mut [TagAction; KEYS], field: &FieldDescriptor, identity: &[u32]) {
+const fn fill_actions(actions: &mut [TagAction; KEYS], field: &FieldDescriptor, identity: &[u32]) {
     let base = (field.number as usize) << 3;
     let wire_type = field.kind.wire_type() as usize;
     let mut row = base;
@@ -134,6 +136,7 @@ const fn fill(actions: &mut [TagAction; KEYS], field: &FieldDescriptor, identity
         actions[row] = TagAction::Mismatch;
         row += 1;
     }
+
     let repeated = matches!(field.label, FieldLabel::Repeated);
     let identifies = contains(identity, field.number);
     actions[base + wire_type] = match (field.kind, wire_type) {
@@ -150,6 +153,7 @@ const fn fill(actions: &mut [TagAction; KEYS], field: &FieldDescriptor, identity
         (_, 5) => TagAction::Fixed32,
         _ => TagAction::Bytes,
     };
+
     if repeated && wire_type == 0 {
         actions[base + 2] = TagAction::Repeated(ScalarKind::PackedVarints);
     }
@@ -170,7 +174,7 @@ const fn contains(numbers: &[u32], number: u32) -> bool {
 }
 
 /// The size of the decoded struct.
-const fn size(name: MessageName) -> usize {
+const fn decoded_size(name: MessageName) -> usize {
     match name {
         // Requests live on the stack, and responses are never validated.
         MessageName::LogsRequest

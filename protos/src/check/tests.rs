@@ -21,10 +21,10 @@ fn decodes(signal: Signal, body: &[u8]) -> bool {
 
 /// Appends an unknown field, because attributes near the end of a body skip the fast path.
 fn padded(body: &[u8]) -> Vec<u8> {
-    [body, &wrap(15, &[0; 150])].concat()
+    [body, &wrap_field(15, &[0; 150])].concat()
 }
 
-fn agree(body: &[u8]) -> Result<(), TestCaseError> {
+fn assert_decoders_agree(body: &[u8]) -> Result<(), TestCaseError> {
     agree_on(body)?;
     agree_on(&padded(body))
 }
@@ -58,38 +58,38 @@ enum Mutation {
 }
 
 fn mutation() -> impl Strategy<Value = Mutation> {
-    let place = 0.0..1.0;
+    let position = 0.0..1.0;
     prop_oneof![
-        place.clone().prop_map(Mutation::Cut),
-        (place.clone(), any::<u8>()).prop_map(|(at, byte)| Mutation::Set(at, byte)),
-        (place.clone(), prop::collection::vec(any::<u8>(), 1..12))
+        position.clone().prop_map(Mutation::Cut),
+        (position.clone(), any::<u8>()).prop_map(|(at, byte)| Mutation::Set(at, byte)),
+        (position.clone(), prop::collection::vec(any::<u8>(), 1..12))
             .prop_map(|(at, bytes)| Mutation::Insert(at, bytes)),
-        (place.clone(), 1usize..12).prop_map(|(at, len)| Mutation::Remove(at, len)),
-        (place, 1usize..200).prop_map(|(at, len)| Mutation::Repeat(at, len)),
+        (position.clone(), 1usize..12).prop_map(|(at, len)| Mutation::Remove(at, len)),
+        (position, 1usize..200).prop_map(|(at, len)| Mutation::Repeat(at, len)),
     ]
 }
 
 fn mutate(mut body: Vec<u8>, mutation: &[Mutation]) -> Vec<u8> {
     for one in mutation {
-        let place = |fraction: f64| (body.len() as f64 * fraction) as usize;
+        let offset = |fraction: f64| (body.len() as f64 * fraction) as usize;
         match one {
-            Mutation::Cut(at) => body.truncate(place(*at)),
+            Mutation::Cut(at) => body.truncate(offset(*at)),
             Mutation::Set(at, byte) => {
-                let at = place(*at);
+                let at = offset(*at);
                 if let Some(old) = body.get_mut(at) {
                     *old = *byte;
                 }
             }
             Mutation::Insert(at, bytes) => {
-                let at = place(*at);
+                let at = offset(*at);
                 body.splice(at..at, bytes.iter().copied());
             }
             Mutation::Remove(at, len) => {
-                let at = place(*at);
+                let at = offset(*at);
                 body.drain(at..body.len().min(at + len));
             }
             Mutation::Repeat(at, len) => {
-                let at = place(*at);
+                let at = offset(*at);
                 let copy = body[at..body.len().min(at + len)].to_vec();
                 body.splice(at..at, copy);
             }
@@ -153,32 +153,32 @@ proptest! {
 
     #[test]
     fn corrupt_logs_match_decoder(request in arbitrary::logs(), mutation in prop::collection::vec(mutation(), 0..4)) {
-        agree(&mutate(request.encode_to_vec(), &mutation))?;
+        assert_decoders_agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]
     fn corrupt_metrics_match_decoder(request in arbitrary::metrics(), mutation in prop::collection::vec(mutation(), 0..4)) {
-        agree(&mutate(request.encode_to_vec(), &mutation))?;
+        assert_decoders_agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]
     fn corrupt_traces_match_decoder(request in arbitrary::traces(), mutation in prop::collection::vec(mutation(), 0..4)) {
-        agree(&mutate(request.encode_to_vec(), &mutation))?;
+        assert_decoders_agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]
     fn random_bytes_match_decoder(body in prop::collection::vec(any::<u8>(), 0..64)) {
-        agree(&body)?;
+        assert_decoders_agree(&body)?;
     }
 
     #[test]
     fn random_fields_match_decoder(fields in prop::collection::vec(fields(), 0..4)) {
-        agree(&fields.concat())?;
+        assert_decoders_agree(&fields.concat())?;
     }
 }
 
 /// Encodes `content` as field `number`.
-fn wrap(number: u8, content: &[u8]) -> Vec<u8> {
+fn wrap_field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut field = vec![number << 3 | 2];
     varint::write(&mut field, content.len() as u64);
     field.extend_from_slice(content);
@@ -186,14 +186,16 @@ fn wrap(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// Builds a request with one log record of these bytes.
-fn record(content: &[u8]) -> Vec<u8> {
-    wrap(1, &wrap(2, &wrap(2, content)))
+fn record_request(content: &[u8]) -> Vec<u8> {
+    wrap_field(1, &wrap_field(2, &wrap_field(2, content)))
 }
 
 /// Builds a log record whose body nests `core` inside `levels` values.
-fn nested(levels: usize, core: &[u8]) -> Vec<u8> {
-    let value = (0..levels).fold(core.to_vec(), |value, _| wrap(5, &wrap(1, &value)));
-    record(&wrap(5, &value))
+fn nested_record(levels: usize, core: &[u8]) -> Vec<u8> {
+    let value = (0..levels).fold(core.to_vec(), |value, _| {
+        wrap_field(5, &wrap_field(1, &value))
+    });
+    record_request(&wrap_field(5, &value))
 }
 
 #[test]
@@ -208,11 +210,11 @@ fn nesting_limit_matches_decoder() {
         b"\x7b\x08\x01\x7c",
     ] {
         for levels in 44..52 {
-            let body = nested(levels, core);
-            agree(&body).unwrap();
+            let body = nested_record(levels, core);
+            assert_decoders_agree(&body).unwrap();
         }
     }
-    let error = check(Signal::Logs, &nested(49, b""), &Budget::default()).unwrap_err();
+    let error = check(Signal::Logs, &nested_record(49, b""), &Budget::default()).unwrap_err();
     assert_eq!(error.reason(), WireErrorKind::Depth(100));
     assert_eq!(
         error.to_string(),
@@ -223,8 +225,8 @@ fn nesting_limit_matches_decoder() {
 
 #[test]
 fn depth_limit_applies_to_fast_path() {
-    let attribute = wrap(6, b"\x0a\x01k\x12\x03\x0a\x01v");
-    let body = record(&attribute);
+    let attribute = wrap_field(6, b"\x0a\x01k\x12\x03\x0a\x01v");
+    let body = record_request(&attribute);
     for (depth, accepted) in [(5, true), (4, false), (3, false), (0, false)] {
         let budget = Budget {
             depth,
@@ -241,7 +243,7 @@ fn depth_limit_applies_to_fast_path() {
 #[test]
 fn element_limit_stops_validation_early() {
     let spans = [0x12, 0].repeat(1000);
-    let body = wrap(1, &wrap(2, &spans));
+    let body = wrap_field(1, &wrap_field(2, &spans));
     let counts = check(Signal::Traces, &body, &Budget::default()).unwrap();
     assert_eq!(
         (counts.items, counts.elements, counts.resources),
@@ -271,7 +273,8 @@ fn element_limit_stops_validation_early() {
 
 #[test]
 fn mutated_attributes_match_decoder() {
-    let (short, long) = (wrap(1, &[b'v'; 55]), wrap(1, &[b'v'; 56]));
+    let short = wrap_field(1, &[b'v'; 55]);
+    let long = wrap_field(1, &[b'v'; 56]);
     let double = b"\x21\0\0\0\0\0\0\xf0\x3f";
     for value in [
         &b"\x0a\x00"[..],
@@ -281,14 +284,17 @@ fn mutated_attributes_match_decoder() {
         &short,
         &long,
     ] {
-        let attribute = wrap(6, &[wrap(1, b"k"), wrap(2, value)].concat());
+        let attribute = wrap_field(6, &[wrap_field(1, b"k"), wrap_field(2, value)].concat());
         // The second copy is outside the record, so it is not an attribute.
-        let body = wrap(1, &wrap(2, &[wrap(2, &attribute), attribute].concat()));
+        let body = wrap_field(
+            1,
+            &wrap_field(2, &[wrap_field(2, &attribute), attribute].concat()),
+        );
         for at in 0..body.len() {
             for byte in [0, 1, 2, 0x0a, 0x12, 0x18, 0x21, 0x7f, 0x80, 0xb2, 0xff] {
                 let mut changed = body.clone();
                 changed[at] = byte;
-                agree(&changed).unwrap();
+                assert_decoders_agree(&changed).unwrap();
             }
         }
         let counts = check(Signal::Logs, &padded(&body), &Budget::default()).unwrap();
@@ -298,7 +304,10 @@ fn mutated_attributes_match_decoder() {
 
 #[test]
 fn fast_and_slow_paths_count_attributes_equally() {
-    let plain = padded(&record(&wrap(6, b"\x0a\x01k\x12\x03\x0a\x01v")));
+    let plain = padded(&record_request(&wrap_field(
+        6,
+        b"\x0a\x01k\x12\x03\x0a\x01v",
+    )));
     let plain = check(Signal::Logs, &plain, &Budget::default()).unwrap();
     assert_eq!((plain.items, plain.elements), (1, 5));
     for other in [
@@ -309,7 +318,7 @@ fn fast_and_slow_paths_count_attributes_equally() {
         b"\x0a\x01k\x12\x03\x0a\x01v\x18\x00",
         b"\x0a\x01k\x12\x05\x0a\x01v\x10\x01",
     ] {
-        let body = padded(&record(&wrap(6, other)));
+        let body = padded(&record_request(&wrap_field(6, other)));
         let counts = check(Signal::Logs, &body, &Budget::default()).unwrap();
         let heap = plain.heap_estimate + (other.len() - 8) as u64;
         assert_eq!(
@@ -326,13 +335,16 @@ fn fast_and_slow_paths_count_attributes_equally() {
 #[test]
 fn repeated_strings_and_numbers_are_counted() {
     let keys = [0x1a, 0].repeat(1000);
-    let resource = wrap(1, &wrap(1, &wrap(3, &keys)));
+    let resource = wrap_field(1, &wrap_field(1, &wrap_field(3, &keys)));
     let counts = check(Signal::Logs, &resource, &Budget::default()).unwrap();
     assert_eq!(counts.elements, 1003);
     assert!(counts.heap_estimate > 24_000);
 
-    let buckets = wrap(8, &wrap(2, &[0; 1000]));
-    let points = wrap(1, &wrap(2, &wrap(2, &wrap(10, &wrap(1, &buckets)))));
+    let buckets = wrap_field(8, &wrap_field(2, &[0; 1000]));
+    let points = wrap_field(
+        1,
+        &wrap_field(2, &wrap_field(2, &wrap_field(10, &wrap_field(1, &buckets)))),
+    );
     let counts = check(Signal::Metrics, &points, &Budget::default()).unwrap();
     assert_eq!(counts.elements, 6);
     assert!(counts.heap_estimate > 8000);
@@ -340,18 +352,18 @@ fn repeated_strings_and_numbers_are_counted() {
 
 #[test]
 fn errors_name_field_and_offset() {
-    let name = record(&wrap(12, b"ab\xff"));
+    let name = record_request(&wrap_field(12, b"ab\xff"));
     for (body, message) in [
         (
             &name[..],
             "invalid utf-8 in resource_logs.scope_logs.log_records.event_name at byte 10",
         ),
         (
-            &record(b"\x0a\x01a"),
+            &record_request(b"\x0a\x01a"),
             "wrong wire type in resource_logs.scope_logs.log_records.time_unix_nano at byte 6",
         ),
         (
-            &record(b"\x09\x01"),
+            &record_request(b"\x09\x01"),
             "truncated value in resource_logs.scope_logs.log_records.time_unix_nano at byte 6",
         ),
         (b"\x0a\x05", "truncated value in resource_logs at byte 0"),

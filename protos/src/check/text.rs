@@ -39,7 +39,9 @@ pub(super) fn begins_with_ascii(bytes: &[u8], length: usize) -> bool {
     };
     let (bytes, mask): (&[u8; PREFIX_BYTES], &[u8; PREFIX_BYTES]) = (bytes, mask);
     let words = bytes.as_chunks().0.iter().zip(mask.as_chunks().0);
-    words.fold(0, |bits, (bytes, mask)| bits | word(bytes) & word(mask)) == 0
+    words.fold(0, |bits, (bytes, mask)| {
+        bits | load_word(bytes) & load_word(mask)
+    }) == 0
 }
 
 /// Length of the valid prefix of an invalid string.
@@ -55,11 +57,11 @@ fn is_ascii(text: &[u8]) -> bool {
         return is_ascii_long(text);
     }
     let bits = match (text.first_chunk::<8>(), text.last_chunk::<8>()) {
-        (Some(first), Some(last)) if text.len() <= 16 => word(first) | word(last),
+        (Some(first), Some(last)) if text.len() <= 16 => load_word(first) | load_word(last),
         (Some(_), Some(last)) => text
             .chunks_exact(8)
             .filter_map(|chunk| chunk.first_chunk())
-            .fold(word(last), |bits, chunk| bits | word(chunk)),
+            .fold(load_word(last), |bits, chunk| bits | load_word(chunk)),
         _ => match (text.first_chunk::<4>(), text.last_chunk::<4>()) {
             (Some(first), Some(last)) => {
                 u64::from(u32::from_le_bytes(*first) | u32::from_le_bytes(*last))
@@ -85,7 +87,7 @@ fn is_ascii_long(text: &[u8]) -> bool {
 }
 
 #[inline(always)]
-fn word(bytes: &[u8; 8]) -> u64 {
+fn load_word(bytes: &[u8; 8]) -> u64 {
     u64::from_le_bytes(*bytes)
 }
 

@@ -52,7 +52,7 @@ const VALUES: u64 = 0xf0;
 /// # Errors
 /// Fails if a column is too short, an index is out of range, or the expanded series exceed the
 /// budget.
-pub(super) fn series<'a>(
+pub(super) fn decode_series<'a>(
     payload: &'a [u8],
     elements: &mut ElementCounter,
 ) -> Result<ValueTree<'a>> {
@@ -65,7 +65,7 @@ pub(super) fn series<'a>(
 
     let number = |column| varints(data, column).map(Ok);
     let index = |column| {
-        let differences = varints(data, column).map(signed);
+        let differences = varints(data, column).map(decode_zigzag);
         differences.scan(0_i64, |index, difference| {
             *index = index.wrapping_add(difference);
             Some(Ok(*index))
@@ -75,39 +75,40 @@ pub(super) fn series<'a>(
     let mut tag_sets = index(TAG_SET_REFS);
     let mut resource_sets = index(RESOURCE_SET_REFS);
     let mut sources = index(SOURCE_REFS);
-    let (mut intervals, mut counts) = (number(INTERVALS), number(POINT_COUNTS));
+    let mut intervals = number(INTERVALS);
+    let mut counts = number(POINT_COUNTS);
     let mut times = index(TIMES);
-    let mut integers = varints(data, INTEGERS).map(|value| Ok(signed(value) as f64));
-    let mut floats = fixed(data, FLOATS);
-    let mut doubles = fixed(data, DOUBLES);
+    let mut integers = varints(data, INTEGERS).map(|value| Ok(decode_zigzag(value) as f64));
+    let mut floats = read_floats(data, FLOATS);
+    let mut doubles = read_floats(data, DOUBLES);
 
     let mut all = Vec::new();
     for kind in varints(data, TYPES) {
-        let name = found(&dictionaries.names, next(&mut names)?)?;
-        let tags = found(&dictionaries.tag_sets, next(&mut tag_sets)?)?;
-        let resources = found(&dictionaries.resource_sets, next(&mut resource_sets)?)?;
-        let source = found(&dictionaries.sources, next(&mut sources)?)?;
+        let name = look_up(&dictionaries.names, next_value(&mut names)?)?;
+        let tags = look_up(&dictionaries.tag_sets, next_value(&mut tag_sets)?)?;
+        let resources = look_up(&dictionaries.resource_sets, next_value(&mut resource_sets)?)?;
+        let source = look_up(&dictionaries.sources, next_value(&mut sources)?)?;
         for text in [name, tags, resources, source] {
-            elements.take(weight(text))?;
+            elements.take(element_count(text))?;
         }
-        let interval = next(&mut intervals)?;
+        let interval = next_value(&mut intervals)?;
         let mut points = Vec::new();
-        for _ in 0..next(&mut counts)? {
+        for _ in 0..next_value(&mut counts)? {
             elements.count()?;
-            let time = next(&mut times)?;
+            let time = next_value(&mut times)?;
             let value = match kind & VALUES {
                 0x00 => 0.0,
-                0x10 => next(&mut integers)?,
-                0x20 => next(&mut floats)?,
-                0x30 => next(&mut doubles)?,
+                0x10 => next_value(&mut integers)?,
+                0x20 => next_value(&mut floats)?,
+                0x30 => next_value(&mut doubles)?,
                 _ => return Err(FormatError::new("unknown value type")),
             };
-            points.push(map([
+            points.push(build_map([
                 ("timestamp", ValueTree::Int(time.into())),
                 ("value", ValueTree::Double(value)),
             ]));
         }
-        all.push(map([
+        all.push(build_map([
             ("metric", name.clone()),
             ("tags", tags.clone()),
             ("resources", resources.clone()),
@@ -117,11 +118,11 @@ pub(super) fn series<'a>(
             ("points", ValueTree::List(points)),
         ]));
     }
-    Ok(map([("series", ValueTree::List(all))]))
+    Ok(build_map([("series", ValueTree::List(all))]))
 }
 
 /// Returns the next value of a column.
-fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
+fn next_value<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     let next = column.next();
     next.unwrap_or_else(|| {
         Err(FormatError::new(
@@ -130,7 +131,7 @@ fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     })
 }
 
-fn map<'a, const N: usize>(members: [(&'static str, ValueTree<'a>); N]) -> ValueTree<'a> {
+fn build_map<'a, const N: usize>(members: [(&'static str, ValueTree<'a>); N]) -> ValueTree<'a> {
     let members = members.into_iter();
     ValueTree::Map(
         members
@@ -139,28 +140,33 @@ fn map<'a, const N: usize>(members: [(&'static str, ValueTree<'a>); N]) -> Value
     )
 }
 
-fn signed(zigzag: u64) -> i64 {
+fn decode_zigzag(zigzag: u64) -> i64 {
     (zigzag >> 1).cast_signed() ^ -((zigzag & 1).cast_signed())
 }
 
 /// Looks up a dictionary entry.
-fn found<'t, 'a>(dictionary: &'t [ValueTree<'a>], index: i64) -> Result<&'t ValueTree<'a>> {
+fn look_up<'t, 'a>(dictionary: &'t [ValueTree<'a>], index: i64) -> Result<&'t ValueTree<'a>> {
     let found = usize::try_from(index).ok();
     let found = found.and_then(|index| dictionary.get(index));
     found.ok_or_else(|| FormatError::new("dictionary index is out of range"))
 }
 
 /// Number of elements that a copy counts as.
-fn weight(tree: &ValueTree<'_>) -> u64 {
+fn element_count(tree: &ValueTree<'_>) -> u64 {
     match tree {
-        ValueTree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
-        ValueTree::Map(members) => 1 + members.iter().map(|(_, value)| weight(value)).sum::<u64>(),
+        ValueTree::List(list) => 1 + list.iter().map(element_count).sum::<u64>(),
+        ValueTree::Map(members) => {
+            1 + members
+                .iter()
+                .map(|(_, value)| element_count(value))
+                .sum::<u64>()
+        }
         text => 1 + text.text().len() as u64 / 32,
     }
 }
 
 /// Reads a `float` or `double` column.
-fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
+fn read_floats(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
     let fields = Fields::new(data).filter(move |field| field.number == column);
     fields.flat_map(move |field| {
         let (packed, single) = match field.value {
@@ -194,8 +200,10 @@ impl<'a> Dictionaries<'a> {
     fn new(data: &'a [u8], common: &'a [u8], elements: &mut ElementCounter) -> Result<Self> {
         let mut read =
             |dictionary| read_strings(bytes(data, dictionary).unwrap_or_default(), elements);
-        let (names, tags) = (read(NAMES)?, read(TAGS)?);
-        let (resources, sources) = (read(RESOURCES)?, read(SOURCES)?);
+        let names = read(NAMES)?;
+        let tags = read(TAGS)?;
+        let resources = read(RESOURCES)?;
+        let sources = read(SOURCES)?;
         let lossy = |text: &'a [u8]| ValueTree::Text(String::from_utf8_lossy(text));
         let common_tags: Vec<ValueTree<'a>> = all(common, 1).map(lossy).collect();
         let common_resources: Vec<ValueTree<'a>> = all(common, 2).map(lossy).collect();
@@ -217,8 +225,8 @@ fn read_strings<'a>(
     while !rest.is_empty() {
         elements.count()?;
         let text = varint::read(rest, 0).and_then(|(length, at)| {
-            let (text, behind) = rest[at..].split_at_checked(usize::try_from(length).ok()?)?;
-            rest = behind;
+            let (text, after) = rest[at..].split_at_checked(usize::try_from(length).ok()?)?;
+            rest = after;
             Some(text)
         });
         let text = text.ok_or_else(|| FormatError::new("truncated string in dictionary"))?;
@@ -234,27 +242,29 @@ fn tag_sets<'a>(
     common: &[ValueTree<'a>],
     elements: &mut ElementCounter,
 ) -> Result<Vec<ValueTree<'a>>> {
-    let mut numbers = varints(data, TAG_SETS).map(|number| Ok(signed(number)));
+    let mut numbers = varints(data, TAG_SETS).map(|number| Ok(decode_zigzag(number)));
     let mut sets = vec![ValueTree::List(Vec::new())];
     while let Some(length) = numbers.next().transpose()? {
-        let (mut set, mut index) = (Vec::new(), 0_i64);
+        let mut set = Vec::new();
+        let mut index = 0_i64;
         for _ in 0..length {
-            index = index.wrapping_add(next(&mut numbers)?);
+            index = index.wrapping_add(next_value(&mut numbers)?);
             let added = match index {
-                ..0 => found(&sets, index.wrapping_neg())?.elements(),
-                index => std::slice::from_ref(found(tags, index)?),
+                ..0 => look_up(&sets, index.wrapping_neg())?.elements(),
+                index => std::slice::from_ref(look_up(tags, index)?),
             };
             for tag in added {
-                elements.take(weight(tag))?;
+                elements.take(element_count(tag))?;
                 set.push(tag.clone());
             }
         }
         sets.push(ValueTree::List(set));
     }
+
     for set in &mut sets {
         let ValueTree::List(set) = set else { continue };
         for tag in common {
-            elements.take(weight(tag))?;
+            elements.take(element_count(tag))?;
             set.push(tag.clone());
         }
     }
@@ -269,26 +279,30 @@ fn resource_sets<'a>(
     elements: &mut ElementCounter,
 ) -> Result<Vec<ValueTree<'a>>> {
     let resource = |kind: &ValueTree<'a>, name: &ValueTree<'a>| {
-        map([("type", kind.clone()), ("name", name.clone())])
+        build_map([("type", kind.clone()), ("name", name.clone())])
     };
-    let mut kinds = varints(data, RESOURCE_TYPES).map(|number| Ok(signed(number)));
-    let mut names = varints(data, RESOURCE_NAMES).map(|number| Ok(signed(number)));
+
+    let mut kinds = varints(data, RESOURCE_TYPES).map(|number| Ok(decode_zigzag(number)));
+    let mut names = varints(data, RESOURCE_NAMES).map(|number| Ok(decode_zigzag(number)));
     let mut sets = vec![Vec::new()];
     for length in varints(data, RESOURCE_SET_LENGTHS) {
-        let (mut set, mut kind, mut name) = (Vec::new(), 0_i64, 0_i64);
+        let mut set = Vec::new();
+        let mut kind = 0_i64;
+        let mut name = 0_i64;
         for _ in 0..length {
-            kind = kind.wrapping_add(next(&mut kinds)?);
-            name = name.wrapping_add(next(&mut names)?);
-            let resource = resource(found(texts, kind)?, found(texts, name)?);
-            elements.take(weight(&resource))?;
+            kind = kind.wrapping_add(next_value(&mut kinds)?);
+            name = name.wrapping_add(next_value(&mut names)?);
+            let resource = resource(look_up(texts, kind)?, look_up(texts, name)?);
+            elements.take(element_count(&resource))?;
             set.push(resource);
         }
         sets.push(set);
     }
+
     let sets = sets.into_iter().map(|mut set| {
         for pair in common.chunks_exact(2) {
             let resource = resource(&pair[0], &pair[1]);
-            elements.take(weight(&resource))?;
+            elements.take(element_count(&resource))?;
             set.push(resource);
         }
         Ok(ValueTree::List(set))

@@ -39,17 +39,17 @@ pub(super) fn resolve_strings<'a>(
         all: payload.get("texts").elements(),
         elements,
     };
-    let mut members = texts.of(payload, &TRACER_FIELDS)?;
+    let mut members = texts.resolve_fields(payload, &TRACER_FIELDS)?;
     let tags = texts.attributes(payload.get("attributes"))?;
-    members.push(named("tags", ValueTree::Map(tags)));
+    members.push(named_member("tags", ValueTree::Map(tags)));
     let chunks = payload.get("chunks").elements().iter();
     let chunks = chunks.map(|chunk| texts.chunk(chunk));
     let chunks = chunks.collect::<Result<_>>()?;
-    members.push(named("chunks", ValueTree::List(chunks)));
+    members.push(named_member("chunks", ValueTree::List(chunks)));
     Ok(ValueTree::Map(members))
 }
 
-fn named<'a>(name: &'static str, value: ValueTree<'a>) -> (ValueTree<'a>, ValueTree<'a>) {
+fn named_member<'a>(name: &'static str, value: ValueTree<'a>) -> (ValueTree<'a>, ValueTree<'a>) {
     (ValueTree::Text(name.into()), value)
 }
 
@@ -66,7 +66,8 @@ impl<'a> StringTable<'_, 'a> {
         if index == 0 {
             return Ok(ValueTree::Text("".into()));
         }
-        let (all, index) = (self.all, usize::try_from(index).ok());
+        let all = self.all;
+        let index = usize::try_from(index).ok();
         let found = index.and_then(|index| all.get(index));
         let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         self.elements.count_copy(found.text().len())?;
@@ -74,13 +75,13 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     /// Resolves the named string fields of a message.
-    fn of(
+    fn resolve_fields(
         &mut self,
         message: &ValueTree<'a>,
         names: &[&'static str],
     ) -> Result<Vec<(ValueTree<'a>, ValueTree<'a>)>> {
         let texts = names.iter().copied();
-        let texts = texts.map(|name| Ok(named(name, self.at(message.get(name))?)));
+        let texts = texts.map(|name| Ok(named_member(name, self.at(message.get(name))?)));
         texts.collect()
     }
 
@@ -121,7 +122,7 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     fn chunk(&mut self, chunk: &ValueTree<'a>) -> Result<ValueTree<'a>> {
-        let [high, low] = halves(chunk.get("trace_id"));
+        let [high, low] = split_trace_id(chunk.get("trace_id"));
         let spans = chunk.get("spans").elements().iter();
         let mut spans = spans
             .map(|span| self.span(span, low.clone()))
@@ -134,11 +135,11 @@ impl<'a> StringTable<'_, 'a> {
             let high = format!("{:016x}", high.uint());
             first
                 .meta
-                .push(named(TRACE_ID_HIGH, ValueTree::Text(high.into())));
+                .push(named_member(TRACE_ID_HIGH, ValueTree::Text(high.into())));
         }
         Ok(ValueTree::Map(vec![
-            named("priority", chunk.get("priority").clone()),
-            named(
+            named_member("priority", chunk.get("priority").clone()),
+            named_member(
                 "spans",
                 ValueTree::List(spans.into_iter().map(PendingSpan::into_tree).collect()),
             ),
@@ -146,19 +147,19 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     fn span(&mut self, span: &ValueTree<'a>, trace_id: ValueTree<'a>) -> Result<PendingSpan<'a>> {
-        let mut fields = self.of(span, &SPAN_FIELDS)?;
-        fields.push(named("trace_id", trace_id));
+        let mut fields = self.resolve_fields(span, &SPAN_FIELDS)?;
+        fields.push(named_member("trace_id", trace_id));
         for name in ["span_id", "parent_id", "start", "duration", "error"] {
-            fields.push(named(name, span.get(name).clone()));
+            fields.push(named_member(name, span.get(name).clone()));
         }
         let links = span.get("span_links").elements().iter();
         let links = links.map(|link| self.link(link));
         let links = ValueTree::List(links.collect::<Result<_>>()?);
-        fields.push(named("span_links", links));
+        fields.push(named_member("span_links", links));
         let events = span.get("span_events").elements().iter();
         let events = events.map(|event| self.event(event));
         let events = ValueTree::List(events.collect::<Result<_>>()?);
-        fields.push(named("events", events));
+        fields.push(named_member("events", events));
 
         let attributes = self.attributes(span.get("attributes"))?.into_iter();
         let (metrics, meta) = attributes
@@ -168,11 +169,11 @@ impl<'a> StringTable<'_, 'a> {
             meta,
             metrics,
         };
-        let mut tags = self.of(span, &TAGS)?;
+        let mut tags = self.resolve_fields(span, &TAGS)?;
         let kind = usize::try_from(span.get("kind").uint()).ok();
         let kind = kind.and_then(|kind| KINDS.get(kind)).copied();
         let kind = ValueTree::Text(kind.unwrap_or_default().into());
-        tags.push(named("span.kind", kind));
+        tags.push(named_member("span.kind", kind));
         for (name, value) in tags {
             if !value.text().is_empty() && span_read.tag(name.text()).is_none() {
                 span_read.meta.push((name, value));
@@ -182,14 +183,14 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     fn link(&mut self, link: &ValueTree<'a>) -> Result<ValueTree<'a>> {
-        let [high, low] = halves(link.get("trace_id"));
-        let mut fields = self.of(link, &["tracestate"])?;
+        let [high, low] = split_trace_id(link.get("trace_id"));
+        let mut fields = self.resolve_fields(link, &["tracestate"])?;
         fields.extend([
-            named("trace_id", low),
-            named("trace_id_high", high),
-            named("span_id", link.get("span_id").clone()),
-            named("flags", link.get("flags").clone()),
-            named(
+            named_member("trace_id", low),
+            named_member("trace_id_high", high),
+            named_member("span_id", link.get("span_id").clone()),
+            named_member("flags", link.get("flags").clone()),
+            named_member(
                 "attributes",
                 ValueTree::Map(self.attributes(link.get("attributes"))?),
             ),
@@ -198,11 +199,11 @@ impl<'a> StringTable<'_, 'a> {
     }
 
     fn event(&mut self, event: &ValueTree<'a>) -> Result<ValueTree<'a>> {
-        let mut fields = self.of(event, &["name"])?;
+        let mut fields = self.resolve_fields(event, &["name"])?;
         let time = event.get("time_unix_nano").clone();
-        fields.push(named("time_unix_nano", time));
+        fields.push(named_member("time_unix_nano", time));
         let attributes = self.attributes(event.get("attributes"))?;
-        fields.push(named("attributes", ValueTree::Map(attributes)));
+        fields.push(named_member("attributes", ValueTree::Map(attributes)));
         Ok(ValueTree::Map(fields))
     }
 }
@@ -222,15 +223,16 @@ impl<'a> PendingSpan<'a> {
     }
 
     fn into_tree(mut self) -> ValueTree<'a> {
-        self.fields.push(named("meta", ValueTree::Map(self.meta)));
         self.fields
-            .push(named("metrics", ValueTree::Map(self.metrics)));
+            .push(named_member("meta", ValueTree::Map(self.meta)));
+        self.fields
+            .push(named_member("metrics", ValueTree::Map(self.metrics)));
         ValueTree::Map(self.fields)
     }
 }
 
 /// Splits a trace ID into its upper and lower halves.
-fn halves<'a>(id: &ValueTree<'a>) -> [ValueTree<'a>; 2] {
+fn split_trace_id<'a>(id: &ValueTree<'a>) -> [ValueTree<'a>; 2] {
     let id = match id {
         ValueTree::Int(id) => id.cast_unsigned(),
         _ => 0,

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::{
 
 use super::{
     metrics::resource_of,
-    names::{split_tags, translated},
+    names::{split_tags, translate_name},
     span::full_trace_id,
     tree::ValueTree,
 };
@@ -49,7 +49,7 @@ pub struct LogOptions {
 }
 
 /// Adds a record. Empty records are the agent's connectivity checks and are skipped.
-pub(super) fn add(
+pub(super) fn add_record(
     record: &ValueTree<'_>,
     options: LogOptions,
     mut elements: ElementCounter,
@@ -61,6 +61,7 @@ pub(super) fn add(
     if record.members().is_empty() {
         return Ok(());
     }
+
     let message = record.get("message");
     let inner = Some(message.text())
         .filter(|text| options.decode_json_message && text.trim_start().starts_with('{'))
@@ -74,6 +75,7 @@ pub(super) fn add(
         inner: &inner,
         outer: record,
     };
+
     let tags = record.get("ddtags").text().split(',');
     let (mut resource, mut attributes) = split_tags(&fields.reserved("hostname"), tags);
     let service = fields.reserved("service");
@@ -86,32 +88,34 @@ pub(super) fn add(
             resource.put_text(translated, value);
         }
     }
+
     let source = fields.reserved("ddsource");
     if !source.is_empty() {
         attributes.put_text("datadog.ddsource", source);
     }
     for (name, value) in fields.others() {
-        let name = translated(name);
+        let name = translate_name(name);
         attributes.put(&name, value);
     }
+
     let status = fields.reserved("status");
     let high = fields.get("_dd.p.tid").to_text();
     let high = u64::from_str_radix(&high, 16).unwrap_or_default();
     let record = LogRecord {
         time_unix_nano: fields.time(options.date).unwrap_or_default(),
         observed_time_unix_nano: options.now,
-        severity_number: severity(&status).into(),
+        severity_number: parse_severity(&status).into(),
         severity_text: status,
         body: Some(AnyValue {
             value: Some(Value::StringValue(fields.reserved("message"))),
         }),
         attributes: attributes.into_inner(),
-        trace_id: match id(&fields.get("dd.trace_id").to_text()) {
+        trace_id: match parse_id(&fields.get("dd.trace_id").to_text()) {
             0 => Vec::new(),
             id if id >> 64 == 0 => full_trace_id(high, id as u64),
             id => id.to_be_bytes().to_vec(),
         },
-        span_id: match id(&fields.get("dd.span_id").to_text()) as u64 {
+        span_id: match parse_id(&fields.get("dd.span_id").to_text()) as u64 {
             0 => Vec::new(),
             id => id.to_be_bytes().to_vec(),
         },
@@ -137,8 +141,8 @@ impl<'t> LogFields<'t> {
             Some((object, name)) => fields.get(object).get(name),
             None => &ValueTree::Null,
         };
-        let places = [self.inner, self.outer].into_iter();
-        let mut found = places.flat_map(|fields| [fields.get(name), nested(fields)]);
+        let objects = [self.inner, self.outer].into_iter();
+        let mut found = objects.flat_map(|fields| [fields.get(name), nested(fields)]);
         found
             .find(|found| **found != ValueTree::Null)
             .unwrap_or(&ValueTree::Null)
@@ -200,13 +204,13 @@ impl<'t> LogFields<'t> {
 }
 
 /// Parses an ID, which is decimal, or hexadecimal if it originated in OpenTelemetry.
-fn id(text: &str) -> u128 {
+fn parse_id(text: &str) -> u128 {
     let is_hexadecimal = text.len() == 32 || text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let radix = if is_hexadecimal { 16 } else { 10 };
     u128::from_str_radix(text, radix).unwrap_or_default()
 }
 
-fn severity(status: &str) -> SeverityNumber {
+fn parse_severity(status: &str) -> SeverityNumber {
     match &*status.trim().to_ascii_lowercase() {
         "trace" => SeverityNumber::Trace,
         "debug" => SeverityNumber::Debug,

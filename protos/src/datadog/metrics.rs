@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::{
 };
 use prost::Message;
 
-use super::{SCOPE, names::split_tags, sketch::point, tree::ValueTree};
+use super::{SCOPE, names::split_tags, sketch::to_point, tree::ValueTree};
 use crate::{
     lenient::{self, SECOND},
     translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
@@ -70,6 +70,7 @@ impl SeriesIdentity {
         if content.is_empty() {
             return Ok(());
         }
+
         content.extend(data.encode_to_vec());
         let metric = Metric {
             name: name.to_owned(),
@@ -78,6 +79,7 @@ impl SeriesIdentity {
         let mut metric = metric.encode_to_vec();
         crate::field::write_bytes(&mut metric, number, &content);
         drop(content);
+
         let scope = InstrumentationScope {
             name: SCOPE.to_owned(),
             ..InstrumentationScope::default()
@@ -121,7 +123,7 @@ pub(super) fn add_series(
         [time, value] => Some((time.uint(), value.double()?)),
         _ => None,
     });
-    add(series, (kind, &index), points, elements, items)
+    add_points(series, (kind, &index), points, elements, items)
 }
 
 /// Adds a v2 series.
@@ -135,7 +137,9 @@ pub(super) fn add_series_2(
         2 => MetricType::Rate,
         _ => MetricType::Gauge,
     };
-    let (mut host, mut more) = ("", Vec::new());
+
+    let mut host = "";
+    let mut more = Vec::new();
     for resource in series.get("resources").elements() {
         let [kind, name] = ["type", "name"].map(|part| resource.get(part).text());
         match kind {
@@ -147,19 +151,20 @@ pub(super) fn add_series_2(
     if !source.is_empty() {
         more.push(("source".to_owned(), source.to_owned()));
     }
-    let index = SeriesIdentity::new(host, series.get("tags"), more);
+
+    let identity = SeriesIdentity::new(host, series.get("tags"), more);
     let points = series.get("points").elements().iter();
     // Protobuf omits zero values.
     let points = points.map(|point| {
         let value = point.get("value").double().unwrap_or_default();
         Some((point.get("timestamp").uint(), value))
     });
-    add(series, (kind, &index), points, elements, items)
+    add_points(series, (kind, &identity), points, elements, items)
 }
 
-fn add(
+fn add_points(
     series: &ValueTree<'_>,
-    (kind, index): (MetricType, &SeriesIdentity),
+    (kind, identity): (MetricType, &SeriesIdentity),
     points: impl Iterator<Item = Option<(u64, f64)>>,
     elements: &mut ElementCounter,
     items: &mut RequestBuilder,
@@ -175,7 +180,7 @@ fn add(
             _ => value,
         };
         Ok(NumberDataPoint {
-            attributes: index.attributes.clone(),
+            attributes: identity.attributes.clone(),
             start_time_unix_nano: match (kind, interval) {
                 (MetricType::Gauge, _) | (_, 0) => 0,
                 _ => time.saturating_sub(interval.saturating_mul(SECOND)),
@@ -185,9 +190,10 @@ fn add(
             ..NumberDataPoint::default()
         })
     });
+
     let name = series.get("metric").text();
     if kind == MetricType::Gauge {
-        return index.add(name, (GAUGE, Gauge::default()), points, items);
+        return identity.add(name, (GAUGE, Gauge::default()), points, items);
     }
     let sum = Sum {
         aggregation_temporality: AggregationTemporality::Delta.into(),
@@ -195,7 +201,7 @@ fn add(
         is_monotonic: false,
         ..Sum::default()
     };
-    index.add(name, (SUM, sum), points, items)
+    identity.add(name, (SUM, sum), points, items)
 }
 
 /// Adds a service check as a gauge: 0 is OK, 1 warning, 2 critical, 3 unknown.
@@ -234,7 +240,7 @@ pub(super) fn add_sketches(
     let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let sketches = series.get("dogsketches").elements().iter();
     let points = sketches.map(|sketch| {
-        let mut point = point(sketch, elements)?
+        let mut point = to_point(sketch, elements)?
             .ok_or_else(|| FormatError::new("a sketch bucket is out of range"))?;
         point.attributes = index.attributes.clone();
         point.time_unix_nano = lenient::timestamp(sketch.get("ts").uint(), SECOND);

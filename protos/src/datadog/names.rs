@@ -62,15 +62,15 @@ const KNOWN: [(&str, &str); 50] = [
     ("error.msg", "exception.message"),
 ];
 
-fn known(name: &str) -> Option<&'static str> {
+fn known_translation(name: &str) -> Option<&'static str> {
     let mut all = KNOWN.iter();
     let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name))?;
     Some(found.1)
 }
 
 /// Translates an attribute name.
-pub(super) fn translated(name: &str) -> Cow<'_, str> {
-    if let Some(known) = known(name) {
+pub(super) fn translate_name(name: &str) -> Cow<'_, str> {
+    if let Some(known) = known_translation(name) {
         return known.into();
     }
     for (before, after) in [
@@ -89,16 +89,18 @@ pub(super) fn split_tags<'t>(
     host: &str,
     tags: impl Iterator<Item = &'t str>,
 ) -> (AttributeMap, AttributeMap) {
-    let (mut resource, mut rest) = (AttributeMap::default(), AttributeMap::default());
+    let mut resource = AttributeMap::default();
+    let mut rest = AttributeMap::default();
     if !host.is_empty() {
         resource.put_text("host.name", host);
     }
+
     for tag in tags.filter(|tag| !tag.is_empty()) {
         let (name, value) = match tag.split_once(':') {
             Some((name, value)) => (Cow::Borrowed(name), value),
             None => (format!("unnamed_{tag}").into(), tag),
         };
-        let translated = translated(&name);
+        let translated = translate_name(&name);
         // The semantic conventions define these as arrays.
         let lists = [IMAGE_TAGS, "http.request.header.", "http.response.header."];
         let is_list = lists.iter().any(|head| translated.starts_with(head));
@@ -110,7 +112,8 @@ pub(super) fn split_tags<'t>(
         } else {
             value
         };
-        if is_list || known(&name).is_some() {
+
+        if is_list || known_translation(&name).is_some() {
             resource.put(&translated, value)
         } else {
             rest.put(&translated, value)

@@ -260,6 +260,7 @@ pub(super) fn resolve_strings<'a>(
             "expected an array of a string table and traces",
         ));
     };
+
     let mut text = |index: &ValueTree<'a>| {
         let found = usize::try_from(index.uint()).ok();
         let found = found.and_then(|index| texts.elements().get(index));
@@ -267,6 +268,7 @@ pub(super) fn resolve_strings<'a>(
         elements.count_copy(found.text().len())?;
         Ok::<_, FormatError>(found.clone())
     };
+
     let mut span = |span: &ValueTree<'a>| {
         let fields = ORDER.into_iter().zip(span.elements());
         let fields = fields.map(|(name, value)| {
@@ -288,6 +290,7 @@ pub(super) fn resolve_strings<'a>(
         });
         Ok(ValueTree::Map(fields.collect::<Result<_, FormatError>>()?))
     };
+
     let lists = lists.elements().iter().map(|list| {
         let spans = list.elements().iter().map(&mut span);
         Ok(ValueTree::List(spans.collect::<Result<_, FormatError>>()?))

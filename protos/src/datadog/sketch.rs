@@ -25,25 +25,29 @@ const SCALE: i32 = 5;
 const BUCKET_MAX: u64 = i16::MAX as u64;
 
 /// Converts a sketch. Returns `None` if it is invalid.
-pub(super) fn point(
+pub(super) fn to_point(
     sketch: &ValueTree<'_>,
     elements: &mut ElementCounter,
 ) -> Result<Option<ExponentialHistogramDataPoint>, FormatError> {
-    let (mut below, mut above, mut zeros) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let mut negative = BTreeMap::new();
+    let mut positive = BTreeMap::new();
+    let mut zeros = 0;
     let counts = sketch.get("n").elements().iter();
     let counts = counts.map(|count| count.uint().min(u32::MAX.into()));
     for (bucket, count) in sketch.get("k").elements().iter().zip(counts) {
         match bucket.int() {
             0 => zeros += count,
             bucket if bucket.unsigned_abs() >= BUCKET_MAX => return Ok(None),
-            bucket if bucket < 0 => distribute(-bucket as i32, count, &mut below),
-            bucket => distribute(bucket as i32, count, &mut above),
+            bucket if bucket < 0 => distribute_count(-bucket as i32, count, &mut negative),
+            bucket => distribute_count(bucket as i32, count, &mut positive),
         }
     }
-    for counts in [&below, &above] {
+
+    for counts in [&negative, &positive] {
         // The output is dense, so gaps between buckets use memory too.
-        elements.take(width(counts))?;
+        elements.take(bucket_span(counts))?;
     }
+
     let number = |name: &str| sketch.get(name).double().unwrap_or_default();
     Ok(Some(ExponentialHistogramDataPoint {
         count: sketch.get("cnt").uint(),
@@ -52,34 +56,36 @@ pub(super) fn point(
         max: Some(number("max")),
         scale: SCALE,
         zero_count: zeros,
-        zero_threshold: bound(1),
-        positive: buckets(&above),
-        negative: buckets(&below),
+        zero_threshold: datadog_lower_bound(1),
+        positive: to_buckets(&positive),
+        negative: to_buckets(&negative),
         ..ExponentialHistogramDataPoint::default()
     }))
 }
 
 /// Lower bound of a Datadog bucket.
-fn bound(bucket: i32) -> f64 {
+fn datadog_lower_bound(bucket: i32) -> f64 {
     (f64::from(bucket - ONE) * GROWTH.ln()).exp()
 }
 
 /// Lower bound of an output bucket.
-fn lower(bucket: i32) -> f64 {
+fn output_lower_bound(bucket: i32) -> f64 {
     (f64::from(bucket) * LN_2 / f64::from(1 << SCALE)).exp()
 }
 
-fn index(value: f64) -> i32 {
+fn output_bucket(value: f64) -> i32 {
     (value.ln() / LN_2 * f64::from(1 << SCALE)).floor() as i32
 }
 
 /// Distributes a bucket's count among the buckets it overlaps. The rounding remainder goes to the
 /// largest overlap.
-fn distribute(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
-    let (from, to) = (bound(bucket), bound(bucket + 1));
-    let (mut left, mut largest) = (count, (0.0, index(from)));
-    for index in index(from)..=index(to) {
-        let overlap = lower(index + 1).min(to) - lower(index).max(from);
+fn distribute_count(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
+    let from = datadog_lower_bound(bucket);
+    let to = datadog_lower_bound(bucket + 1);
+    let mut left = count;
+    let mut largest = (0.0, output_bucket(from));
+    for index in output_bucket(from)..=output_bucket(to) {
+        let overlap = output_lower_bound(index + 1).min(to) - output_lower_bound(index).max(from);
         let part = overlap / (to - from);
         if part <= 0.0 {
             continue;
@@ -95,15 +101,16 @@ fn distribute(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
 }
 
 /// Number of buckets from the first to the last.
-fn width(counts: &BTreeMap<i32, u64>) -> u64 {
+fn bucket_span(counts: &BTreeMap<i32, u64>) -> u64 {
     let ends = counts.first_key_value().zip(counts.last_key_value());
     ends.map_or(0, |((first, _), (last, _))| {
         u64::from(last.abs_diff(*first)) + 1
     })
 }
 
-fn buckets(counts: &BTreeMap<i32, u64>) -> Option<Buckets> {
-    let (first, last) = (*counts.first_key_value()?.0, *counts.last_key_value()?.0);
+fn to_buckets(counts: &BTreeMap<i32, u64>) -> Option<Buckets> {
+    let first = *counts.first_key_value()?.0;
+    let last = *counts.last_key_value()?.0;
     let counted = |bucket| counts.get(&bucket).copied().unwrap_or_default();
     Some(Buckets {
         offset: first,

@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use super::{names::translated, tree::ValueTree};
+use super::{names::translate_name, tree::ValueTree};
 use crate::{
     Budget,
     translate::{AttributeMap, ERROR, ElementCounter, OK},
@@ -83,39 +83,46 @@ impl DatadogSpan<'_> {
             }),
             ..Span::default()
         };
+
         let mut attributes = vec![
-            text("dd.span.Resource", span.get("resource").text()),
-            text("datadog.span.id", id.to_string()),
-            text("datadog.trace.id", trace_id.to_string()),
+            text_attribute("dd.span.Resource", span.get("resource").text()),
+            text_attribute("datadog.span.id", id.to_string()),
+            text_attribute("datadog.trace.id", trace_id.to_string()),
         ];
         if let Some(priority) = priority {
-            attributes.push(text("sampling.priority", format!("{priority:.6}")));
+            attributes.push(text_attribute(
+                "sampling.priority",
+                format!("{priority:.6}"),
+            ));
         }
         if self.tag(BASE_SERVICE).is_some() {
-            attributes.push(text("service.name", span.get("service").text()));
+            attributes.push(text_attribute("service.name", span.get("service").text()));
         }
-        converted.links = links(span.get("span_links"));
-        converted.events = events(span.get("span_events"), typed);
-        let plain_events = events(span.get("events"), plain);
+
+        converted.links = convert_links(span.get("span_links"));
+        converted.events = convert_events(span.get("span_events"), typed_value);
+        let plain_events = convert_events(span.get("events"), plain_value);
         converted.events.extend(plain_events);
+
         for (name, value) in span.get("meta").members() {
             if consume_special_tag(name.text(), value.text(), &mut converted) {
                 continue;
             }
-            let name = translated(name.text());
+            let name = translate_name(name.text());
             attributes.push(match (value, value.value()) {
                 (ValueTree::List(_) | ValueTree::Map(_), Some(value)) => (name.into_owned(), value),
-                _ => text(&name, value.to_text()),
+                _ => text_attribute(&name, value.to_text()),
             });
         }
         for (name, value) in span.get("metrics").members() {
             if !name.text().is_empty() {
                 // Protobuf omits zero values.
                 let value = value.double().unwrap_or_default();
-                let name = translated(name.text()).into_owned();
+                let name = translate_name(name.text()).into_owned();
                 attributes.push((name, Value::DoubleValue(value)));
             }
         }
+
         let mut attributes = AttributeMap::new(attributes);
         let is_caller = matches!(
             kind,
@@ -154,19 +161,20 @@ impl DatadogSpan<'_> {
         let name = match self.0.get("name").text() {
             "servlet.request" | "http.request" | "web.request" => {
                 let route = tag("http.route");
-                tag("http.method").map(|method| joined(method, ' ', route))
+                tag("http.method").map(|method| join_names(method, ' ', route))
             }
             "spring.handler" => {
                 span.kind = SpanKind::Internal.into();
                 Some(self.0.get("resource").text().to_owned())
             }
             "postgresql.query" | "redis.query" => {
-                let places = ["db.instance", "db.namespace", "peer.hostname"];
-                let index = places
+                let target_tags = ["db.instance", "db.namespace", "peer.hostname"];
+                let target = target_tags
                     .into_iter()
                     .filter_map(tag)
-                    .find(|index| !index.is_empty());
-                let operation = tag("db.operation").map(|operation| joined(operation, ' ', index));
+                    .find(|target| !target.is_empty());
+                let operation =
+                    tag("db.operation").map(|operation| join_names(operation, ' ', target));
                 let summary = tag("db.query.summary").map(str::to_owned);
                 let kind = || tag("db.type").map(str::to_owned);
                 summary.or(operation).or_else(kind)
@@ -182,15 +190,16 @@ impl DatadogSpan<'_> {
                 if method.is_some() || !service.is_empty() {
                     attributes.put_text("rpc.service", service);
                 }
-                Some(joined(service, '/', method)).filter(|name| !name.is_empty())
+                Some(join_names(service, '/', method)).filter(|name| !name.is_empty())
             }
             "aws.request" | "aws.command" => {
                 attributes.put_text("rpc.system.name", "aws-api");
                 let operation = tag("aws.operation");
-                tag("aws.service").map(|service| joined(service, '/', operation))
+                tag("aws.service").map(|service| join_names(service, '/', operation))
             }
             _ => None,
         };
+
         if let Some(name) = name {
             span.name = name;
         }
@@ -220,11 +229,11 @@ fn consume_special_tag(name: &str, text: &str, span: &mut Span) -> bool {
     match name {
         "" | "_dd.span_events.has_exception" => true,
         LINKS if span.links.is_empty() => {
-            let found = parse_embedded_json(text, links);
+            let found = parse_embedded_json(text, convert_links);
             found.map(|found| span.links = found).is_some()
         }
         EVENTS if span.events.is_empty() => {
-            let found = parse_embedded_json(text, |list| events(list, plain));
+            let found = parse_embedded_json(text, |list| convert_events(list, plain_value));
             found.map(|found| span.events = found).is_some()
         }
         LINKS | EVENTS => true,
@@ -232,14 +241,14 @@ fn consume_special_tag(name: &str, text: &str, span: &mut Span) -> bool {
     }
 }
 
-fn joined(first: &str, between: char, second: Option<&str>) -> String {
+fn join_names(first: &str, between: char, second: Option<&str>) -> String {
     match second {
         Some(second) => format!("{first}{between}{second}"),
         None => first.to_owned(),
     }
 }
 
-fn text<'t>(name: &str, value: impl Into<Cow<'t, str>>) -> (String, Value) {
+fn text_attribute<'t>(name: &str, value: impl Into<Cow<'t, str>>) -> (String, Value) {
     let value = Value::StringValue(value.into().into_owned());
     (name.to_owned(), value)
 }
@@ -259,7 +268,7 @@ fn parse_embedded_json<T>(
     Some(read(&list))
 }
 
-fn links(list: &ValueTree<'_>) -> Vec<Link> {
+fn convert_links(list: &ValueTree<'_>) -> Vec<Link> {
     let links = list.elements().iter().map(|link| Link {
         trace_id: match link.get("trace_id") {
             // IDs that originated in OpenTelemetry are hexadecimal.
@@ -276,35 +285,38 @@ fn links(list: &ValueTree<'_>) -> Vec<Link> {
         .to_be_bytes()
         .to_vec(),
         trace_state: link.get("tracestate").text().to_owned(),
-        attributes: attributes(link.get("attributes"), plain),
+        attributes: convert_attributes(link.get("attributes"), plain_value),
         flags: link.get("flags").uint() as u32,
         ..Link::default()
     });
     links.collect()
 }
 
-fn events(list: &ValueTree<'_>, value: fn(&ValueTree<'_>) -> Option<Value>) -> Vec<Event> {
+fn convert_events(list: &ValueTree<'_>, value: fn(&ValueTree<'_>) -> Option<Value>) -> Vec<Event> {
     let events = list.elements().iter().map(|event| Event {
         time_unix_nano: event.get("time_unix_nano").uint(),
         name: event.get("name").text().to_owned(),
-        attributes: attributes(event.get("attributes"), value),
+        attributes: convert_attributes(event.get("attributes"), value),
         ..Event::default()
     });
     events.collect()
 }
 
-fn attributes(map: &ValueTree<'_>, value: fn(&ValueTree<'_>) -> Option<Value>) -> Vec<KeyValue> {
+fn convert_attributes(
+    map: &ValueTree<'_>,
+    value: fn(&ValueTree<'_>) -> Option<Value>,
+) -> Vec<KeyValue> {
     let pairs = map.members().iter();
     let pairs = pairs.filter_map(|(name, found)| Some((name.text().to_owned(), value(found)?)));
     AttributeMap::new(pairs.collect()).into_inner()
 }
 
-fn plain(value: &ValueTree<'_>) -> Option<Value> {
+fn plain_value(value: &ValueTree<'_>) -> Option<Value> {
     value.value()
 }
 
 /// Converts a tagged union value.
-fn typed(value: &ValueTree<'_>) -> Option<Value> {
+fn typed_value(value: &ValueTree<'_>) -> Option<Value> {
     let get = |name: &str| value.get(name).value();
     match value.get("type").uint() {
         0 => Some(Value::StringValue(
@@ -319,7 +331,7 @@ fn typed(value: &ValueTree<'_>) -> Option<Value> {
         _ => {
             let values = value.get("array_value").get("values").elements().iter();
             let values = values.map(|value| AnyValue {
-                value: typed(value),
+                value: typed_value(value),
             });
             Some(Value::ArrayValue(ArrayValue {
                 values: values.collect(),

@@ -13,25 +13,26 @@ fn tracer() -> Tracer {
     }
 }
 
-fn shown(signal: Signal, request: &[u8]) -> Json {
+fn to_json(signal: Signal, request: &[u8]) -> Json {
     let text = otlp_json::from_protobuf(signal, request).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-fn spans(format: Traces, body: &[u8]) -> Json {
-    let (ids, budget) = (TraceIds::new(0), Budget::default());
+fn convert_spans(format: Traces, body: &[u8]) -> Json {
+    let ids = TraceIds::new(0);
+    let budget = Budget::default();
     let request = traces(format, body, &tracer(), &ids, &budget).unwrap();
-    shown(Signal::Traces, &request)
+    to_json(Signal::Traces, &request)
 }
 
-fn series(format: Metrics, body: &[u8]) -> Json {
+fn convert_series(format: Metrics, body: &[u8]) -> Json {
     let request = super::metrics(format, body, 5, &Budget::default()).unwrap();
-    shown(Signal::Metrics, &request)
+    to_json(Signal::Metrics, &request)
 }
 
 /// Returns the attributes of an OTLP JSON object as a plain map.
-fn attributes(of: &Json) -> Json {
-    let list = of["attributes"].as_array().into_iter().flatten();
+fn attributes(owner: &Json) -> Json {
+    let list = owner["attributes"].as_array().into_iter().flatten();
     let pairs = list.map(|pair| {
         let value = pair["value"].as_object().unwrap().values().next();
         let value = value.cloned().unwrap_or_default();
@@ -40,7 +41,7 @@ fn attributes(of: &Json) -> Json {
     pairs.collect::<serde_json::Map<_, _>>().into()
 }
 
-fn msgpack(value: &Json) -> Vec<u8> {
+fn encode_msgpack(value: &Json) -> Vec<u8> {
     let length = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
     match value {
         Json::Null => vec![0xc0],
@@ -51,16 +52,17 @@ fn msgpack(value: &Json) -> Vec<u8> {
         },
         Json::String(text) => [&[0xdb][..], &length(text.len()), text.as_bytes()].concat(),
         Json::Array(list) => {
-            let elements: Vec<u8> = list.iter().flat_map(msgpack).collect();
+            let elements: Vec<u8> = list.iter().flat_map(encode_msgpack).collect();
             [&[0xdd][..], &length(list.len()), &elements].concat()
         }
         Json::Object(members) => {
             let members = members.iter().map(|(key, value)| {
                 // String table keys are integers, which JSON cannot express.
                 let key = key.parse::<u64>().map_or(json!(key), |key| json!(key));
-                [msgpack(&key), msgpack(value)].concat()
+                [encode_msgpack(&key), encode_msgpack(value)].concat()
             });
-            let (count, members) = (members.len(), members.collect::<Vec<_>>().concat());
+            let count = members.len();
+            let members = members.collect::<Vec<_>>().concat();
             [&[0xdf][..], &length(count), &members].concat()
         }
     }
@@ -92,7 +94,7 @@ fn request() -> Json {
 
 #[test]
 fn span_follows_semantic_conventions() {
-    let request = spans(Traces::Lists, request().to_string().as_bytes());
+    let request = convert_spans(Traces::Lists, request().to_string().as_bytes());
     let resources = request["resourceSpans"].as_array().unwrap();
     assert_eq!(resources.len(), 1, "the query belongs to the shop");
     assert_eq!(
@@ -103,6 +105,7 @@ fn span_follows_semantic_conventions() {
             "deployment.environment.name": "prod",
         })
     );
+
     let scope = &resources[0]["scopeSpans"][0];
     assert_eq!(scope["scope"], json!({"name": "Datadog", "version": "4.0"}));
     let [web, query] = &scope["spans"].as_array().unwrap()[..] else {
@@ -129,9 +132,11 @@ fn span_follows_semantic_conventions() {
             "deployment.environment.name": "prod", "_sampling_priority_v1": 1.0, "process.pid": 12.0,
         })
     );
+
     let link = &web["links"][0];
     assert_eq!(link["traceId"], format!("{:032x}", 10));
     assert_eq!(attributes(link), json!({"n": "1"}));
+
     // Only the first span carries the upper half of the trace ID.
     assert_eq!(query["traceId"], web["traceId"]);
     assert_eq!(
@@ -148,8 +153,11 @@ fn span_follows_semantic_conventions() {
 #[test]
 fn all_span_formats_translate_equally() {
     let lists = request();
-    let expected = spans(Traces::Lists, lists.to_string().as_bytes());
-    assert_eq!(spans(Traces::Lists, &msgpack(&lists)), expected);
+    let expected = convert_spans(Traces::Lists, lists.to_string().as_bytes());
+    assert_eq!(
+        convert_spans(Traces::Lists, &encode_msgpack(&lists)),
+        expected
+    );
 
     let mut texts = vec![json!("")];
     let mut index = |text: &Json| {
@@ -169,7 +177,8 @@ fn all_span_formats_translate_equally() {
             });
             Json::Object(pairs.collect())
         };
-        let (meta, metrics) = (map("meta", true), map("metrics", false));
+        let meta = map("meta", true);
+        let metrics = map("metrics", false);
         let get = |name: &str| span[name].clone();
         short.push(json!([
             index(&get("service")),
@@ -186,8 +195,8 @@ fn all_span_formats_translate_equally() {
             index(&get("type")),
         ]));
     }
-    let body = msgpack(&json!([texts, [short]]));
-    assert_eq!(spans(Traces::Dictionary, &body), expected);
+    let body = encode_msgpack(&json!([texts, [short]]));
+    assert_eq!(convert_spans(Traces::Dictionary, &body), expected);
 }
 
 #[test]
@@ -202,13 +211,15 @@ fn payload_metadata_becomes_resource() {
     let payload = json!({
         "hostname": "h", "env": "prod", "tags": {"team": "a"}, "chunks": [{"priority": 2, "spans": [span]}],
     });
-    let request = spans(Traces::Payload, &msgpack(&payload));
+
+    let request = convert_spans(Traces::Payload, &encode_msgpack(&payload));
     let resource = attributes(&request["resourceSpans"][0]["resource"]);
     assert_eq!(
         (&resource["host.name"], &resource["team"]),
         (&json!("h"), &json!("a"))
     );
     assert_eq!(resource["deployment.environment.name"], "prod");
+
     let span = &request["resourceSpans"][0]["scopeSpans"][0]["spans"][0];
     assert_eq!(attributes(span)["sampling.priority"], "2.000000");
     assert_eq!(
@@ -227,7 +238,7 @@ fn payload_metadata_becomes_resource() {
 }
 
 /// Encodes a protobuf message.
-fn message(fields: &[(u32, TestField<'_>)]) -> Vec<u8> {
+fn encode_message(fields: &[(u32, TestField<'_>)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, part) in fields {
         match part {
@@ -248,9 +259,9 @@ enum TestField<'a> {
 #[test]
 fn agent_payload_is_translated() {
     use TestField::{Bytes, Double, Int};
-    let meta = message(&[(1, Bytes(b"_dd.p.tid")), (2, Bytes(b"5"))]);
-    let number = message(&[(1, Bytes(b"n")), (2, Double(1.5))]);
-    let span = message(&[
+    let meta = encode_message(&[(1, Bytes(b"_dd.p.tid")), (2, Bytes(b"5"))]);
+    let number = encode_message(&[(1, Bytes(b"n")), (2, Double(1.5))]);
+    let span = encode_message(&[
         (1, Bytes(b"s")),
         (2, Bytes(b"n")),
         (4, Int(1)),
@@ -258,17 +269,18 @@ fn agent_payload_is_translated() {
         (10, Bytes(&meta)),
         (11, Bytes(&number)),
     ]);
-    let chunk = message(&[
+    let chunk = encode_message(&[
         (1, Int(i64::from(i8::MIN).cast_unsigned())),
         (3, Bytes(&span)),
     ]);
-    let payload = message(&[(6, Bytes(&chunk)), (9, Bytes(b"own"))]);
-    let body = message(&[
+    let payload = encode_message(&[(6, Bytes(&chunk)), (9, Bytes(b"own"))]);
+    let body = encode_message(&[
         (1, Bytes(b"agent")),
         (2, Bytes(b"prod")),
         (5, Bytes(&payload)),
     ]);
-    let request = spans(Traces::Agent, &body);
+
+    let request = convert_spans(Traces::Agent, &body);
     let resource = attributes(&request["resourceSpans"][0]["resource"]);
     assert_eq!(resource["host.name"], "own");
     assert_eq!(resource["deployment.environment.name"], "prod");
@@ -295,10 +307,10 @@ impl StringTable {
     fn attribute(&mut self, name: &str, value: &Json) -> Vec<u8> {
         use TestField::{Bytes, Double, Int};
         let value = match value {
-            Json::String(text) => message(&[(1, Int(self.index(text)))]),
-            value => message(&[(3, Double(value.as_f64().unwrap()))]),
+            Json::String(text) => encode_message(&[(1, Int(self.index(text)))]),
+            value => encode_message(&[(3, Double(value.as_f64().unwrap()))]),
         };
-        message(&[(1, Int(self.index(name))), (2, Bytes(&value))])
+        encode_message(&[(1, Int(self.index(name))), (2, Bytes(&value))])
     }
 }
 
@@ -310,14 +322,14 @@ fn indexed_payload_is_translated() {
     let attributes_of_span = [("http.method", json!("GET")), ("n", json!(1.5))];
     let attributes_of_span = attributes_of_span.map(|(name, value)| texts.attribute(name, &value));
     let list = {
-        let element = message(&[(4, Int((-3_i64).cast_unsigned()))]);
-        message(&[(6, Bytes(&message(&[(1, Bytes(&element))])))])
+        let element = encode_message(&[(4, Int((-3_i64).cast_unsigned()))]);
+        encode_message(&[(6, Bytes(&encode_message(&[(1, Bytes(&element))])))])
     };
-    let list = message(&[(1, Int(texts.index("list"))), (2, Bytes(&list))]);
-    let event = message(&[(2, Int(texts.index("e"))), (3, Bytes(&list))]);
-    let link = message(&[(1, Bytes(&id)), (5, Int(1))]);
+    let list = encode_message(&[(1, Int(texts.index("list"))), (2, Bytes(&list))]);
+    let event = encode_message(&[(2, Int(texts.index("e"))), (3, Bytes(&list))]);
+    let link = encode_message(&[(1, Bytes(&id)), (5, Int(1))]);
     let span = [
-        message(&[
+        encode_message(&[
             (1, Int(texts.index("shop"))),
             (2, Int(texts.index("web.request"))),
             (5, Int(4)),
@@ -334,17 +346,17 @@ fn indexed_payload_is_translated() {
         write_fixed(6, 1_000),
     ]
     .concat();
-    let chunk = message(&[(1, Int(2)), (4, Bytes(&span)), (6, Bytes(&id))]);
-    let fields = message(&[(8, Int(texts.index("h"))), (11, Bytes(&chunk))]);
+    let chunk = encode_message(&[(1, Int(2)), (4, Bytes(&span)), (6, Bytes(&id))]);
+    let fields = encode_message(&[(8, Int(texts.index("h"))), (11, Bytes(&chunk))]);
     let texts: Vec<u8> = texts
         .0
         .iter()
-        .flat_map(|text| message(&[(1, Bytes(text.as_bytes()))]))
+        .flat_map(|text| encode_message(&[(1, Bytes(text.as_bytes()))]))
         .collect();
     let payload = [texts, fields.clone()].concat();
-    let body = message(&[(2, Bytes(b"prod")), (11, Bytes(&payload))]);
+    let body = encode_message(&[(2, Bytes(b"prod")), (11, Bytes(&payload))]);
 
-    let request = spans(Traces::Agent, &body);
+    let request = convert_spans(Traces::Agent, &body);
     let resource = attributes(&request["resourceSpans"][0]["resource"]);
     assert_eq!(
         (&resource["host.name"], &resource["service.name"]),
@@ -375,8 +387,9 @@ fn indexed_payload_is_translated() {
         json!({"list": {"values": [{"intValue": "-3"}]}})
     );
 
-    let without_texts = message(&[(11, Bytes(&fields))]);
-    let (ids, budget) = (TraceIds::new(0), Budget::default());
+    let without_texts = encode_message(&[(11, Bytes(&fields))]);
+    let ids = TraceIds::new(0);
+    let budget = Budget::default();
     traces(Traces::Agent, &without_texts, &tracer(), &ids, &budget).unwrap_err();
 }
 
@@ -414,17 +427,20 @@ fn series_are_grouped_by_host() {
         {"metric": "speed", "type": "rate", "interval": 10, "points": [[100, 2]]},
         {"metric": "empty", "type": "gauge", "points": []},
     ]});
-    let request = series(Metrics::Series1, body.to_string().as_bytes());
+
+    let request = convert_series(Metrics::Series1, body.to_string().as_bytes());
     let resources = request["resourceMetrics"].as_array().unwrap();
     assert_eq!(resources.len(), 2);
     assert_eq!(
         attributes(&resources[0]["resource"]),
         json!({"host.name": "h", "deployment.environment.name": "prod"})
     );
+
     let metrics = resources[0]["scopeMetrics"][0]["metrics"]
         .as_array()
         .unwrap();
-    let (hits, load) = (&metrics[0]["sum"], &metrics[1]["gauge"]["dataPoints"]);
+    let hits = &metrics[0]["sum"];
+    let load = &metrics[1]["gauge"]["dataPoints"];
     assert_eq!(hits["aggregationTemporality"], 1);
     let point = &hits["dataPoints"][0];
     assert_eq!(
@@ -451,15 +467,15 @@ fn v2_series_in_json_and_protobuf() {
         "metric": "m", "type": 2, "interval": 10, "points": [{"timestamp": 100, "value": 1.5}], "tags": ["a:b"],
         "resources": [{"type": "host", "name": "h"}, {"type": "device", "name": "eth0"}], "source_type_name": "net",
     }]});
-    let request = series(Metrics::Series2Json, body.to_string().as_bytes());
+    let request = convert_series(Metrics::Series2Json, body.to_string().as_bytes());
     assert_eq!(
         attributes(&request["resourceMetrics"][0]["resource"]),
         json!({"host.name": "h", "device": "eth0", "source": "net"})
     );
-    let host = message(&[(1, Bytes(b"host")), (2, Bytes(b"h"))]);
-    let device = message(&[(1, Bytes(b"device")), (2, Bytes(b"eth0"))]);
-    let point = message(&[(1, Double(1.5)), (2, Int(100))]);
-    let one = message(&[
+    let host = encode_message(&[(1, Bytes(b"host")), (2, Bytes(b"h"))]);
+    let device = encode_message(&[(1, Bytes(b"device")), (2, Bytes(b"eth0"))]);
+    let point = encode_message(&[(1, Double(1.5)), (2, Int(100))]);
+    let one = encode_message(&[
         (1, Bytes(&host)),
         (1, Bytes(&device)),
         (2, Bytes(b"m")),
@@ -469,7 +485,7 @@ fn v2_series_in_json_and_protobuf() {
         (7, Bytes(b"net")),
         (8, Int(10)),
     ]);
-    let proto = series(Metrics::Series2Proto, &message(&[(1, Bytes(&one))]));
+    let proto = convert_series(Metrics::Series2Proto, &encode_message(&[(1, Bytes(&one))]));
     assert_eq!(proto, request);
 }
 
@@ -483,8 +499,8 @@ fn v3_columnar_series() {
         });
         texts.collect::<Vec<_>>().concat()
     };
-    let plain = |numbers: &[u64]| packed(&mut numbers.iter().copied());
-    let signed = |numbers: &[i64]| packed(&mut numbers.iter().copied().map(zigzag));
+    let plain = |numbers: &[u64]| pack_varints(&mut numbers.iter().copied());
+    let signed = |numbers: &[i64]| pack_varints(&mut numbers.iter().copied().map(zigzag));
     let float = 0.5_f32.to_le_bytes();
     let double = 1.1_f64.to_le_bytes();
     let columns = [
@@ -511,10 +527,10 @@ fn v3_columnar_series() {
     ];
     let data = |columns: &[(u32, Vec<u8>)]| {
         let columns = columns.iter().map(|(at, column)| (*at, Bytes(column)));
-        message(&columns.collect::<Vec<_>>())
+        encode_message(&columns.collect::<Vec<_>>())
     };
-    let common = message(&[(1, Bytes(b"team:a"))]);
-    let body = message(&[(2, Bytes(&common)), (3, Bytes(&data(&columns)))]);
+    let common = encode_message(&[(1, Bytes(b"team:a"))]);
+    let body = encode_message(&[(2, Bytes(&common)), (3, Bytes(&data(&columns)))]);
 
     let host = json!([{"type": "host", "name": "h"}, {"type": "device", "name": "eth0"}]);
     let point = |time: u64, value: f64| json!({"timestamp": time, "value": value});
@@ -527,13 +543,13 @@ fn v3_columnar_series() {
         {"metric": "load", "type": 3, "points": [point(101, 0.0)], "tags": ["team:a"]},
     ]});
     assert_eq!(
-        series(Metrics::Series3, &body),
-        series(Metrics::Series2Json, same.to_string().as_bytes())
+        convert_series(Metrics::Series3, &body),
+        convert_series(Metrics::Series2Json, same.to_string().as_bytes())
     );
 
     for missing in [1, 3, 7, 11, 14, 16, 17, 18, 19] {
         let rest = columns.iter().filter(|(at, _)| *at != missing).cloned();
-        let body = message(&[(3, Bytes(&data(&rest.collect::<Vec<_>>())))]);
+        let body = encode_message(&[(3, Bytes(&data(&rest.collect::<Vec<_>>())))]);
         let read = super::metrics(Metrics::Series3, &body, 0, &Budget::default());
         assert!(read.is_err(), "without column {missing}");
     }
@@ -542,8 +558,8 @@ fn v3_columnar_series() {
 #[test]
 fn service_checks_become_gauges() {
     let check = json!({"check": "app.ok", "host_name": "h", "status": 2, "tags": ["a:b"]});
-    let one = series(Metrics::Checks, check.to_string().as_bytes());
-    let list = series(Metrics::Checks, json!([check]).to_string().as_bytes());
+    let one = convert_series(Metrics::Checks, check.to_string().as_bytes());
+    let list = convert_series(Metrics::Checks, json!([check]).to_string().as_bytes());
     assert_eq!(one, list);
     let metric = &one["resourceMetrics"][0]["scopeMetrics"][0]["metrics"][0];
     let point = &metric["gauge"]["dataPoints"][0];
@@ -557,7 +573,7 @@ fn service_checks_become_gauges() {
     );
 }
 
-fn packed(numbers: &mut dyn Iterator<Item = u64>) -> Vec<u8> {
+fn pack_varints(numbers: &mut dyn Iterator<Item = u64>) -> Vec<u8> {
     let mut out = Vec::new();
     numbers.for_each(|number| write::number(&mut out, number));
     out
@@ -567,21 +583,21 @@ fn zigzag(number: i64) -> u64 {
     (number << 1 ^ number >> 63).cast_unsigned()
 }
 
-fn sketch(buckets: &[(i64, u64)]) -> Vec<u8> {
+fn encode_sketch(buckets: &[(i64, u64)]) -> Vec<u8> {
     use TestField::{Bytes, Double, Int};
-    let places = packed(&mut buckets.iter().map(|(index, _)| zigzag(*index)));
-    let counts = packed(&mut buckets.iter().map(|(_, count)| *count));
+    let indexes = pack_varints(&mut buckets.iter().map(|(index, _)| zigzag(*index)));
+    let counts = pack_varints(&mut buckets.iter().map(|(_, count)| *count));
     let all = buckets.iter().map(|(_, count)| count).sum();
-    let sketch = message(&[
+    let sketch = encode_message(&[
         (1, Int(100)),
         (2, Int(all)),
         (3, Double(-1.0)),
         (6, Double(2.5)),
-        (7, Bytes(&places)),
+        (7, Bytes(&indexes)),
         (8, Bytes(&counts)),
     ]);
-    let one = message(&[(1, Bytes(b"m")), (2, Bytes(b"h")), (7, Bytes(&sketch))]);
-    message(&[(1, Bytes(&one))])
+    let one = encode_message(&[(1, Bytes(b"m")), (2, Bytes(b"h")), (7, Bytes(&sketch))]);
+    encode_message(&[(1, Bytes(&one))])
 }
 
 #[test]
@@ -601,7 +617,7 @@ fn sketch_counts_are_distributed_over_buckets() {
             json!([0, ["39", "61"]]),
         ),
     ] {
-        let request = series(Metrics::Sketches, &sketch(buckets));
+        let request = convert_series(Metrics::Sketches, &encode_sketch(buckets));
         let metric = &request["resourceMetrics"][0]["scopeMetrics"][0]["metrics"][0];
         let point = &metric["exponentialHistogram"]["dataPoints"][0];
         let side = |name: &str| match &point[name] {
@@ -618,7 +634,8 @@ fn sketch_counts_are_distributed_over_buckets() {
         );
         assert_eq!((&point["scale"], &point["min"]), (&json!(5), &json!(-1.0)));
     }
-    let nothing = series(Metrics::Sketches, &sketch(&[(50_000, 1)]));
+
+    let nothing = convert_series(Metrics::Sketches, &encode_sketch(&[(50_000, 1)]));
     assert_eq!(nothing["resourceMetrics"], Json::Null);
 }
 
@@ -638,14 +655,16 @@ fn json_message_fields_are_merged() {
     ]);
     let read = |options| {
         let request = super::logs(body.to_string().as_bytes(), options, &Budget::default());
-        shown(Signal::Logs, &request.unwrap())
+        to_json(Signal::Logs, &request.unwrap())
     };
+
     let request = read(options);
     let logs = request["resourceLogs"].as_array().unwrap();
     assert_eq!(
         attributes(&logs[0]["resource"]),
         json!({"host.name": "h", "deployment.environment.name": "prod", "service.name": "s"})
     );
+
     let record = |at: usize| &logs[at]["scopeLogs"][0]["logRecords"][0];
     let first = record(0);
     assert_eq!(first["body"], json!({"stringValue": "inner"}));
@@ -662,6 +681,7 @@ fn json_message_fields_are_merged() {
         attributes(first),
         json!({"datadog.ddsource": "python", "team": "a", "n": "1"})
     );
+
     let second = record(1);
     assert_eq!(
         (&second["body"]["stringValue"], &second["spanId"]),
@@ -669,6 +689,7 @@ fn json_message_fields_are_merged() {
     );
     assert_eq!(attributes(second).as_object().unwrap().len(), 1);
     assert_eq!(logs.len(), 2, "empty records must be skipped");
+
     let raw = read(LogOptions {
         decode_json_message: false,
         ..options
@@ -686,7 +707,7 @@ fn amplification_is_limited() {
     };
     // A long string referenced by every span.
     let span = json!([0, 0, 0, 1, 2, 0, 0, 0, 0, {}, {}, 0]);
-    let body = msgpack(&json!([["x".repeat(1 << 20)], [vec![span; 1000]]]));
+    let body = encode_msgpack(&json!([["x".repeat(1 << 20)], [vec![span; 1000]]]));
     refused(traces(
         Traces::Dictionary,
         &body,
@@ -694,6 +715,7 @@ fn amplification_is_limited() {
         &TraceIds::new(0),
         &Budget::default(),
     ));
+
     // Long tags repeated on every point.
     let body = json!({"series": [{"metric": "m", "tags": ["x".repeat(1 << 20)], "points": vec![[1, 1]; 1000]}]});
     refused(super::metrics(
@@ -702,8 +724,9 @@ fn amplification_is_limited() {
         0,
         &Budget::default(),
     ));
+
     // Buckets far apart.
-    let far = sketch(&[(1, 1), (32_000, 1)]);
+    let far = encode_sketch(&[(1, 1), (32_000, 1)]);
     refused(super::metrics(
         Metrics::Sketches,
         &far.repeat(1000),
@@ -715,7 +738,9 @@ fn amplification_is_limited() {
 proptest! {
     #[test]
     fn arbitrary_body_does_not_panic(body: Vec<u8>) {
-        let (tracer, ids, budget) = (tracer(), TraceIds::new(1), Budget::default());
+        let tracer = tracer();
+        let ids = TraceIds::new(1);
+        let budget = Budget::default();
         for format in [Traces::Lists, Traces::Dictionary, Traces::Payload, Traces::Agent] {
             let _ = traces(format, &body, &tracer, &ids, &budget);
         }

@@ -161,28 +161,30 @@ impl<'a> ValueTree<'a> {
     ) -> Result<Self> {
         let mut members: Vec<(Self, Self)> = Vec::new();
         let mut fields = Fields::new(message);
-        for read in fields.by_ref() {
-            let Some(&(_, name, kind)) = schema.iter().find(|(number, ..)| *number == read.number)
+        for field in fields.by_ref() {
+            let Some(&(_, name, kind)) = schema.iter().find(|(number, ..)| *number == field.number)
             else {
                 continue;
             };
+
             elements.count()?;
             match kind {
                 FieldKind::One(kind) => {
-                    members.push((named(name), kind.read(read.value, elements)?))
+                    members.push((member_name(name), kind.read(field.value, elements)?))
                 }
                 FieldKind::List(kind) => {
-                    let Self::List(list) = member(&mut members, name, Self::List(Vec::new()))
+                    let Self::List(list) =
+                        repeated_member(&mut members, name, Self::List(Vec::new()))
                     else {
                         continue;
                     };
-                    match (kind, read.value) {
+                    match (kind, field.value) {
                         (ScalarType::Int | ScalarType::Zigzag, field::Value::Bytes(packed)) => {
                             let mut at = 0;
-                            while let Some((number, behind)) = varint::read(packed, at) {
+                            while let Some((number, next)) = varint::read(packed, at) {
                                 elements.count()?;
                                 list.push(kind.read(field::Value::Varint(number), elements)?);
-                                at = behind;
+                                at = next;
                             }
                         }
                         (_, value) => list.push(kind.read(value, elements)?),
@@ -193,34 +195,36 @@ impl<'a> ValueTree<'a> {
                         (1, "key", FieldKind::One(ScalarType::Text)),
                         (2, "value", FieldKind::One(kind)),
                     ];
-                    let Self::Map(map) = member(&mut members, name, Self::Map(Vec::new())) else {
+                    let Self::Map(map) = repeated_member(&mut members, name, Self::Map(Vec::new()))
+                    else {
                         continue;
                     };
-                    if let Some(entry_bytes) = read.value.bytes() {
+                    if let Some(entry_bytes) = field.value.bytes() {
                         let entry = Self::protobuf(entry_bytes, &entry, elements)?;
                         map.push((entry.get("key").clone(), entry.get("value").clone()));
                     }
                 }
             }
         }
+
         fields.finish()?;
         Ok(Self::Map(members))
     }
 }
 
-fn named<'a>(name: &'static str) -> ValueTree<'a> {
+fn member_name<'a>(name: &'static str) -> ValueTree<'a> {
     ValueTree::Text(Cow::Borrowed(name))
 }
 
 /// Returns the list or map that collects a repeated field.
-fn member<'m, 'a>(
+fn repeated_member<'m, 'a>(
     members: &'m mut Vec<(ValueTree<'a>, ValueTree<'a>)>,
     name: &'static str,
     empty: ValueTree<'a>,
 ) -> &'m mut ValueTree<'a> {
     let index = members.iter().position(|(key, _)| key.text() == name);
     let index = index.unwrap_or_else(|| {
-        members.push((named(name), empty));
+        members.push((member_name(name), empty));
         members.len() - 1
     });
     &mut members[index].1
@@ -279,9 +283,9 @@ impl ScalarType {
     }
 }
 
-fn deeper(levels: u32) -> Result<u32> {
-    let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
-    levels.checked_sub(1).ok_or_else(why)
+fn descend_level(levels: u32) -> Result<u32> {
+    let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
+    levels.checked_sub(1).ok_or_else(too_deep)
 }
 
 fn read_json<'a>(
@@ -296,10 +300,11 @@ fn read_json<'a>(
     if let Some(value) = parser.bool()? {
         return Ok(ValueTree::Bool(value));
     }
+
     match parser.peek() {
         Some(b'"') => Ok(ValueTree::Text(parser.string()?)),
         Some(b'[') => {
-            let levels = deeper(levels)?;
+            let levels = descend_level(levels)?;
             parser.open(b'[', "an array")?;
             let mut list = Vec::new();
             while parser.element(list.is_empty())? {
@@ -308,7 +313,7 @@ fn read_json<'a>(
             Ok(ValueTree::List(list))
         }
         Some(b'{') => {
-            let levels = deeper(levels)?;
+            let levels = descend_level(levels)?;
             parser.open(b'{', "an object")?;
             let mut members = Vec::new();
             while let Some(key) = parser.key(members.is_empty())? {
@@ -317,11 +322,11 @@ fn read_json<'a>(
             Ok(ValueTree::Map(members))
         }
         _ => {
-            let wrong = parser.error(Problem::Type("a number"));
+            let invalid = parser.error(Problem::Type("a number"));
             let text = parser.number()?;
             let number = text.parse().map(ValueTree::Int).ok();
             let number = number.or_else(|| text.parse().map(ValueTree::Double).ok());
-            number.ok_or_else(|| wrong.into())
+            number.ok_or_else(|| invalid.into())
         }
     }
 }
@@ -341,14 +346,16 @@ fn read_msgpack<'a>(reader: &mut MsgpackReader<'a>, levels: u32) -> Result<Value
             ValueTree::Null
         }
         ValueHeader::List(length) => {
-            let (levels, mut list) = (deeper(levels)?, Vec::new());
+            let levels = descend_level(levels)?;
+            let mut list = Vec::new();
             for _ in 0..length {
                 list.push(read_msgpack(reader, levels)?);
             }
             ValueTree::List(list)
         }
         ValueHeader::Map(length) => {
-            let (levels, mut members) = (deeper(levels)?, Vec::new());
+            let levels = descend_level(levels)?;
+            let mut members = Vec::new();
             for _ in 0..length {
                 let key = read_msgpack(reader, levels)?;
                 members.push((key, read_msgpack(reader, levels)?));

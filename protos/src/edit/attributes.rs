@@ -31,7 +31,7 @@ impl<'a> Encoded<'a> {
         for text in texts {
             write_bytes(&mut list, 1, &Self::from(text).0);
         }
-        Self::of(5, &list)
+        Self::from_field(5, &list)
     }
 
     /// Encodes an array.
@@ -40,7 +40,7 @@ impl<'a> Encoded<'a> {
         for element in elements {
             write_bytes(&mut list, 1, &element.0);
         }
-        Self::of(5, &list)
+        Self::from_field(5, &list)
     }
 
     /// Encodes a map.
@@ -52,10 +52,10 @@ impl<'a> Encoded<'a> {
             write_bytes(&mut pair, 2, &value.0);
             write_bytes(&mut list, 1, &pair);
         }
-        Self::of(6, &list)
+        Self::from_field(6, &list)
     }
 
-    fn of(number: u32, bytes: &[u8]) -> Self {
+    fn from_field(number: u32, bytes: &[u8]) -> Self {
         let mut out = Vec::with_capacity(bytes.len() + 4);
         write_bytes(&mut out, number, bytes);
         Self(out.into())
@@ -64,7 +64,7 @@ impl<'a> Encoded<'a> {
 
 impl From<&str> for Encoded<'_> {
     fn from(text: &str) -> Self {
-        Self::of(1, text.as_bytes())
+        Self::from_field(1, text.as_bytes())
     }
 }
 
@@ -204,14 +204,14 @@ impl<'a> AttributeList<'a> {
             .iter()
             .filter_map(|entry| entry.raw)
             .next_back();
-        let behind = splice.range(old.unwrap_or(message)).end;
+        let end = splice.range(old.unwrap_or(message)).end;
         for entry in &self.entries {
-            let place = match (entry.state, entry.raw) {
+            let range = match (entry.state, entry.raw) {
                 (EntryState::Kept, _) | (EntryState::Removed, None) => continue,
                 (_, Some(raw)) => splice.range(raw),
-                (_, None) => behind..behind,
+                (_, None) => end..end,
             };
-            let out = splice.replace(place);
+            let out = splice.replace(range);
             if entry.state == EntryState::Changed {
                 entry.encode(out, number);
             }
@@ -238,7 +238,8 @@ impl<'a> AttributeEntry<'a> {
 
     fn encode(&self, out: &mut Vec<u8>, number: u32) {
         let field = |length: usize| 1 + varint::len(length as u64) + length;
-        let (key, value) = (self.key, &self.value.0);
+        let key = self.key;
+        let value = &self.value.0;
         varint::write(out, u64::from(number) << 3 | 2);
         varint::write(out, (field(key.len()) + field(value.len())) as u64);
         write_bytes(out, 1, key);

@@ -117,9 +117,9 @@ impl<'a> SpliceBuffer<'a> {
         bytes: &[u8],
     ) {
         let end = self.range(message).end;
-        let place = old.map_or(end..end, |field| self.range(field.raw));
-        if place.start >= self.taken {
-            return write_bytes(self.replace(place), number, bytes);
+        let range = old.map_or(end..end, |field| self.range(field.raw));
+        if range.start >= self.taken {
+            return write_bytes(self.replace(range), number, bytes);
         }
         // The old value was already copied and must be removed: it may be sensitive, and decoders
         // merge duplicate message fields.

@@ -89,7 +89,11 @@ fn retain<T>(list: &mut Vec<T>, mut drops: impl FnMut(&mut T) -> bool) -> bool {
     before > 0 && list.is_empty()
 }
 
-fn edited<'a>(signal: Signal, body: &'a [u8], visit: impl FnMut(&mut Message<'_, 'a>)) -> Vec<u8> {
+fn apply_edit<'a>(
+    signal: Signal,
+    body: &'a [u8],
+    visit: impl FnMut(&mut Message<'_, 'a>),
+) -> Vec<u8> {
     let edited = edit(signal, body, visit).unwrap_or_else(|| body.to_vec());
     check(signal, &edited, &Budget::UNLIMITED).unwrap();
     edited
@@ -99,7 +103,7 @@ proptest! {
     #[test]
     fn log_record_edits_match_decoded(mut request in arbitrary::logs(), plan in plan()) {
         let body = request.encode_to_vec();
-        let after = edited(Signal::Logs, &body, |resource| resource.each(&mut |scope| {
+        let after = apply_edit(Signal::Logs, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |record| if plan.drops(LogRecord::new(record.bytes()).time_unix_nano()) {
 record.remove()} else {
 record.attributes(|list| plan.change(list))});
@@ -116,7 +120,7 @@ record.attributes(|list| plan.change(list))});
     #[test]
     fn span_edits_match_decoded(mut request in arbitrary::traces(), plan in plan(), state: String) {
         let body = request.encode_to_vec();
-        let after = edited(Signal::Traces, &body, |resource| resource.each(&mut |scope| {
+        let after = apply_edit(Signal::Traces, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |span| {
                 if plan.drops(Span::new(span.bytes()).start_time_unix_nano()) {
                     return span.remove();
@@ -138,7 +142,7 @@ record.attributes(|list| plan.change(list))});
     #[test]
     fn data_point_edits_match_decoded(mut request in arbitrary::metrics(), plan in plan()) {
         let body = request.encode_to_vec();
-        let after = edited(Signal::Metrics, &body, |resource| resource.each(&mut |scope| {
+        let after = apply_edit(Signal::Metrics, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |metric| metric.each(&mut |point| {
                 point.attributes(|list| plan.change(list));
             }));
@@ -168,7 +172,7 @@ record.attributes(|list| plan.change(list))});
     #[test]
     fn resource_edits_match_decoded(mut request in arbitrary::traces(), plan in plan(), url in "[a-z]{1,9}") {
         let body = request.encode_to_vec();
-        let after = edited(Signal::Traces, &body, |resource| {
+        let after = apply_edit(Signal::Traces, &body, |resource| {
             resource.set_text(3, &url);
             resource.attributes(|list| plan.change(list));
         });
@@ -235,7 +239,7 @@ fn fields_in_any_order() {
     write(&mut resource, 1, b"");
     let mut body = Vec::new();
     write(&mut body, 1, &resource);
-    let after = edited(Signal::Traces, &body, |resource| {
+    let after = apply_edit(Signal::Traces, &body, |resource| {
         resource.attributes(|list| list.set("key", "value".into()));
         resource.set_text(3, "new");
     });
@@ -279,17 +283,19 @@ fn event_and_link_attributes_are_editable() {
             ..Default::default()
         }],
     };
+
     let body = request(
         vec![event(secret.clone()), event(Vec::new())],
         vec![link(secret)],
     );
-    let after = edited(Signal::Traces, &body.encode_to_vec(), |resource| {
+    let after = apply_edit(Signal::Traces, &body.encode_to_vec(), |resource| {
         resource.each(&mut |scope| {
             scope.each(&mut |span| {
                 span.each(&mut |part| part.attributes(|list| list.remove("secret")));
             });
         });
     });
+
     let expected = request(vec![event(Vec::new()); 2], vec![link(Vec::new())]);
     assert_eq!(ExportTraceServiceRequest::decode(&after[..]), Ok(expected));
 }
@@ -329,7 +335,7 @@ fn replaced_field_is_removed_after_earlier_edits() {
         ..Default::default()
     };
     let before = request(list(&["hidden", "b"]), vec![secret]);
-    let after = edited(Signal::Logs, &before.encode_to_vec(), |resource| {
+    let after = apply_edit(Signal::Logs, &before.encode_to_vec(), |resource| {
         resource.each(&mut |scope| {
             scope.each(&mut |record| {
                 record.attributes(|attributes| attributes.remove("secret"));

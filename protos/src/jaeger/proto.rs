@@ -15,7 +15,7 @@ use crate::{
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let mut reader = ProtoReader(ElementCounter::new(budget));
     let mut spans = RequestBuilder::new(budget);
-    each(request, |number, value| match (number, value) {
+    for_each_field(request, |number, value| match (number, value) {
         (1, Value::Bytes(batch)) => reader.batch(batch, &mut spans),
         _ => Ok(()),
     })?;
@@ -24,7 +24,7 @@ pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatErro
 
 struct ProtoReader(ElementCounter);
 
-fn each<'a>(
+fn for_each_field<'a>(
     message: &'a [u8],
     mut take: impl FnMut(u32, Value<'a>) -> Result<(), FormatError>,
 ) -> Result<(), FormatError> {
@@ -35,14 +35,14 @@ fn each<'a>(
     Ok(fields.finish()?)
 }
 
-fn text(bytes: &[u8]) -> String {
+fn decode_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Converts a protobuf `Timestamp` or `Duration` to nanoseconds.
-fn nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
+fn read_nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
     let mut sum = 0_i128;
-    each(message, |number, value| {
+    for_each_field(message, |number, value| {
         if let Value::Varint(value) = value {
             let unit = if number == 1 { 1_000_000_000 } else { 1 };
             sum += i128::from(value.cast_signed()) * unit;
@@ -56,7 +56,7 @@ impl ProtoReader {
     fn batch(&mut self, batch: &[u8], spans: &mut RequestBuilder) -> Result<(), FormatError> {
         // The process is encoded after the spans, so it takes a separate pass.
         let mut process = JaegerProcess::default();
-        each(batch, |number, value| match (number, value) {
+        for_each_field(batch, |number, value| match (number, value) {
             (2, Value::Bytes(message)) => {
                 process = self.process(message)?;
                 Ok(())
@@ -64,7 +64,7 @@ impl ProtoReader {
             _ => Ok(()),
         })?;
         let shared = spans.resource(&process.resource())?;
-        each(batch, |number, value| match (number, value) {
+        for_each_field(batch, |number, value| match (number, value) {
             // Empty messages are skipped.
             (1, Value::Bytes(message)) if !message.is_empty() => {
                 let (span, own) = self.span(message)?;
@@ -80,10 +80,11 @@ impl ProtoReader {
     }
 
     fn process(&mut self, message: &[u8]) -> Result<JaegerProcess, FormatError> {
-        let (mut service, mut tags) = (String::new(), Vec::new());
-        each(message, |number, value| {
+        let mut service = String::new();
+        let mut tags = Vec::new();
+        for_each_field(message, |number, value| {
             match (number, value) {
-                (1, Value::Bytes(name)) => service = text(name),
+                (1, Value::Bytes(name)) => service = decode_text(name),
                 (2, Value::Bytes(tag)) => tags.push(self.tag(tag)?),
                 _ => {}
             }
@@ -95,9 +96,12 @@ impl ProtoReader {
 
     fn span(&mut self, message: &[u8]) -> Result<(JaegerSpan, Option<JaegerProcess>), FormatError> {
         self.0.count()?;
-        let (mut span, mut tags, mut process) = (JaegerSpan::default(), Vec::new(), None);
+        let mut span = JaegerSpan::default();
+        let mut tags = Vec::new();
+        let mut process = None;
         let mut duration = 0;
-        each(message, |number, value| {
+
+        for_each_field(message, |number, value| {
             let bytes = match value {
                 Value::Bytes(bytes) => bytes,
                 Value::Varint(flags) if number == 5 => {
@@ -109,10 +113,10 @@ impl ProtoReader {
             match number {
                 1 => span.trace_id = bytes.to_vec(),
                 2 => span.span_id = bytes.to_vec(),
-                3 => span.name = text(bytes),
+                3 => span.name = decode_text(bytes),
                 4 => span.references.push(self.reference(bytes)?),
-                6 => span.start = nanoseconds(bytes)?,
-                7 => duration = nanoseconds(bytes)?,
+                6 => span.start = read_nanoseconds(bytes)?,
+                7 => duration = read_nanoseconds(bytes)?,
                 8 => tags.push(self.tag(bytes)?),
                 9 => span.logs.push(self.log(bytes)?),
                 10 => process = Some(self.process(bytes)?),
@@ -120,6 +124,7 @@ impl ProtoReader {
             }
             Ok(())
         })?;
+
         span.end = span.start.saturating_add(duration);
         span.tags = AttributeMap::new(tags);
         Ok((span, process))
@@ -131,7 +136,7 @@ impl ProtoReader {
             is_parent: true,
             ..SpanReference::default()
         };
-        each(message, |number, value| {
+        for_each_field(message, |number, value| {
             match (number, value) {
                 (1, Value::Bytes(id)) => reference.trace_id = id.to_vec(),
                 (2, Value::Bytes(id)) => reference.span_id = id.to_vec(),
@@ -145,10 +150,11 @@ impl ProtoReader {
 
     fn log(&mut self, message: &[u8]) -> Result<(u64, AttributeMap), FormatError> {
         self.0.count()?;
-        let (mut time, mut fields) = (0, Vec::new());
-        each(message, |number, value| {
+        let mut time = 0;
+        let mut fields = Vec::new();
+        for_each_field(message, |number, value| {
             match (number, value) {
-                (1, Value::Bytes(at)) => time = nanoseconds(at)?,
+                (1, Value::Bytes(at)) => time = read_nanoseconds(at)?,
                 (2, Value::Bytes(tag)) => fields.push(self.tag(tag)?),
                 _ => {}
             }
@@ -159,7 +165,8 @@ impl ProtoReader {
 
     fn tag(&mut self, message: &[u8]) -> Result<(String, Attribute), FormatError> {
         self.0.count()?;
-        let (mut key, mut kind) = (String::new(), 0);
+        let mut key = String::new();
+        let mut kind = 0;
         // Absent values default to zero.
         let mut values = [
             Attribute::StringValue(String::new()),
@@ -168,11 +175,12 @@ impl ProtoReader {
             Attribute::DoubleValue(0.0),
             Attribute::BytesValue(Vec::new()),
         ];
-        each(message, |number, value| {
+
+        for_each_field(message, |number, value| {
             match (number, value) {
-                (1, Value::Bytes(name)) => key = text(name),
+                (1, Value::Bytes(name)) => key = decode_text(name),
                 (2, Value::Varint(number)) => kind = number,
-                (3, Value::Bytes(value)) => values[0] = Attribute::StringValue(text(value)),
+                (3, Value::Bytes(value)) => values[0] = Attribute::StringValue(decode_text(value)),
                 (4, Value::Varint(value)) => values[1] = Attribute::BoolValue(value != 0),
                 (5, Value::Varint(value)) => values[2] = Attribute::IntValue(value.cast_signed()),
                 (6, Value::Fixed64(value)) => {
@@ -183,11 +191,12 @@ impl ProtoReader {
             }
             Ok(())
         })?;
+
         let at = usize::try_from(kind).unwrap_or(usize::MAX);
         let value = values
             .into_iter()
             .nth(at)
-            .unwrap_or_else(|| super::unknown(kind));
+            .unwrap_or_else(|| super::unknown_value(kind));
         Ok((key, value))
     }
 }

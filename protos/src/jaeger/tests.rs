@@ -4,13 +4,13 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::{Budget, Signal, json as otlp_json, translate::FormatError, varint, write};
 
-fn shown(request: Result<Vec<u8>, FormatError>) -> Json {
+fn to_json(request: Result<Vec<u8>, FormatError>) -> Json {
     let text = otlp_json::from_protobuf(Signal::Traces, &request.unwrap()).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-fn attributes(of: &Json) -> Json {
-    let list = of["attributes"].as_array().into_iter().flatten();
+fn attributes(owner: &Json) -> Json {
+    let list = owner["attributes"].as_array().into_iter().flatten();
     let pairs = list.map(|pair| {
         (
             pair["key"].as_str().unwrap().to_owned(),
@@ -20,7 +20,7 @@ fn attributes(of: &Json) -> Json {
     pairs.collect::<serde_json::Map<_, _>>().into()
 }
 
-fn message(parts: &[(u32, Vec<u8>)]) -> Vec<u8> {
+fn encode_message(parts: &[(u32, Vec<u8>)]) -> Vec<u8> {
     let mut out = Vec::new();
     parts
         .iter()
@@ -28,38 +28,43 @@ fn message(parts: &[(u32, Vec<u8>)]) -> Vec<u8> {
     out
 }
 
-fn number(field: u32, value: u64) -> Vec<u8> {
+fn encode_number(field: u32, value: u64) -> Vec<u8> {
     let mut out = Vec::new();
     write::varint(&mut out, field, value);
     out
 }
 
 fn text_tag(key: &str, value: &str) -> Vec<u8> {
-    message(&[(1, key.into()), (3, value.into())])
+    encode_message(&[(1, key.into()), (3, value.into())])
 }
 
 /// Encodes a non-string tag.
-fn tag(key: &str, kind: u64, value: Vec<u8>) -> Vec<u8> {
-    [message(&[(1, key.into())]), number(2, kind), value].concat()
+fn encode_tag(key: &str, kind: u64, value: Vec<u8>) -> Vec<u8> {
+    [
+        encode_message(&[(1, key.into())]),
+        encode_number(2, kind),
+        value,
+    ]
+    .concat()
 }
 
 #[test]
 fn grpc_batch_is_grouped_by_process() {
     let reference = |id: u8, kind| {
         [
-            message(&[(1, vec![1; 16]), (2, vec![id; 8])]),
-            number(3, kind),
+            encode_message(&[(1, vec![1; 16]), (2, vec![id; 8])]),
+            encode_number(3, kind),
         ]
         .concat()
     };
-    let time = |seconds, nanos| [number(1, seconds), number(2, nanos)].concat();
-    let log = message(&[
+    let time = |seconds, nanos| [encode_number(1, seconds), encode_number(2, nanos)].concat();
+    let log = encode_message(&[
         (1, time(1, 1)),
         (2, text_tag("event", "retry")),
-        (2, tag("n", 2, number(5, 2))),
+        (2, encode_tag("n", 2, encode_number(5, 2))),
     ]);
-    let own = message(&[(1, "own".into())]);
-    let span = message(&[
+    let own = encode_message(&[(1, "own".into())]);
+    let span = encode_message(&[
         (1, vec![1; 16]),
         (2, vec![2; 8]),
         (3, "get".into()),
@@ -68,22 +73,25 @@ fn grpc_batch_is_grouped_by_process() {
         (6, time(1, 0)),
         (7, time(0, 500)),
         (8, text_tag("span.kind", "client")),
-        (8, tag("error", 1, number(4, 1))),
+        (8, encode_tag("error", 1, encode_number(4, 1))),
         (8, text_tag("otel.status_description", "bad")),
         (8, text_tag("otel.scope.name", "lib")),
         (8, text_tag("a", "1")),
         (8, text_tag("a", "2")),
         (9, log),
     ]);
-    let span = [span, number(5, 1)].concat();
-    let other = message(&[(1, vec![1; 16]), (2, vec![9; 8]), (10, own)]);
-    let process = message(&[
+    let span = [span, encode_number(5, 1)].concat();
+    let other = encode_message(&[(1, vec![1; 16]), (2, vec![9; 8]), (10, own)]);
+    let process = encode_message(&[
         (1, "shop".into()),
         (2, text_tag("hostname", "h")),
         (2, text_tag("jaeger.version", "Go-2")),
     ]);
-    let batch = message(&[(1, span), (1, Vec::new()), (1, other), (2, process)]);
-    let request = shown(from_proto(&message(&[(1, batch)]), &Budget::default()));
+    let batch = encode_message(&[(1, span), (1, Vec::new()), (1, other), (2, process)]);
+    let request = to_json(from_proto(
+        &encode_message(&[(1, batch)]),
+        &Budget::default(),
+    ));
 
     let resources = request["resourceSpans"].as_array().unwrap();
     assert_eq!(
@@ -131,6 +139,7 @@ fn grpc_batch_is_grouped_by_process() {
 fn status_is_derived_from_tags() {
     let int = |code: i64| Value::IntValue(code);
     let text = |text: &str| Value::StringValue(text.to_owned());
+
     for (tags, kind, expected) in [
         (vec![], SpanKind::Client, None),
         (
@@ -177,7 +186,7 @@ fn status_is_derived_from_tags() {
             .map(|(key, value)| ((*key).to_owned(), value.clone()));
         let mut map = AttributeMap::new(pairs.collect());
         assert_eq!(
-            status(&mut map, kind).map(|status| status.code),
+            take_status(&mut map, kind).map(|status| status.code),
             expected,
             "{tags:?}"
         );
@@ -306,8 +315,9 @@ fn both_thrift_protocols_are_read() {
             &budget,
         ),
     ];
+
     for body in bodies {
-        let request = shown(body);
+        let request = to_json(body);
         let resource = &request["resourceSpans"][0];
         assert_eq!(
             attributes(&resource["resource"]),
@@ -315,6 +325,7 @@ fn both_thrift_protocols_are_read() {
         );
         assert_eq!(resource["scopeSpans"][0]["spans"], expected);
     }
+
     let zipkin = ThriftWriter(Protocol::Compact).call("emitZipkinBatch");
     let error = from_agent(Protocol::Compact, &zipkin, &budget).unwrap_err();
     assert_eq!(

@@ -33,13 +33,15 @@ pub fn from_agent(
     let method = reader.call()?;
     if method != b"emitBatch" {
         let method = String::from_utf8_lossy(method);
-        let why = format!(
+        let message = format!(
             "unknown agent method {:?}",
             method.chars().take(32).collect::<String>()
         );
-        return Err(FormatError::new(why));
+        return Err(FormatError::new(message));
     }
-    let (mut elements, mut spans) = (ElementCounter::new(budget), RequestBuilder::new(budget));
+
+    let mut elements = ElementCounter::new(budget);
+    let mut spans = RequestBuilder::new(budget);
     reader.fields(|reader, number, kind| {
         let is_batch = number == 1 && kind == ThriftType::Struct;
         if is_batch {
@@ -55,12 +57,13 @@ fn read_batch(
     elements: &mut ElementCounter,
     spans: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
-    let (mut process, mut read) = (JaegerProcess::default(), Vec::new());
+    let mut process = JaegerProcess::default();
+    let mut read = Vec::new();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::Struct) => process = read_process(reader, elements)?,
             (2, ThriftType::List) => reader.structs(|reader| {
-                read.push(span(reader, elements)?);
+                read.push(read_span(reader, elements)?);
                 elements.count_copy(size_of::<JaegerSpan>())?;
                 Ok(())
             })?,
@@ -83,7 +86,7 @@ fn read_process(
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::Bytes) => process.service = reader.text()?,
-            (2, ThriftType::List) => process.tags = tags(reader, elements)?,
+            (2, ThriftType::List) => process.tags = read_tags(reader, elements)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -91,25 +94,28 @@ fn read_process(
     Ok(process)
 }
 
-fn span(
+fn read_span(
     reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<JaegerSpan, FormatError> {
     elements.count()?;
     let mut span = JaegerSpan::default();
-    let (mut trace_id, mut start, mut duration) = ([0; 2], 0, 0);
+    let mut trace_id = [0; 2];
+    let mut start = 0;
+    let mut duration = 0;
+
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::I64) => trace_id[1] = reader.integer(kind)?,
             (2, ThriftType::I64) => trace_id[0] = reader.integer(kind)?,
-            (3, ThriftType::I64) => span.span_id = id(reader.integer(kind)?),
+            (3, ThriftType::I64) => span.span_id = id_bytes(reader.integer(kind)?),
             (4, ThriftType::I64) => {
                 let parent = reader.integer(kind)?;
-                span.parent_id = (parent != 0).then(|| id(parent));
+                span.parent_id = (parent != 0).then(|| id_bytes(parent));
             }
             (5, ThriftType::Bytes) => span.name = reader.text()?,
             (6, ThriftType::List) => reader.structs(|reader| {
-                span.references.push(reference(reader, elements)?);
+                span.references.push(read_reference(reader, elements)?);
                 Ok(())
             })?,
             (7, ThriftType::I32) => {
@@ -118,27 +124,30 @@ fn span(
             }
             (8, ThriftType::I64) => start = reader.integer(kind)?,
             (9, ThriftType::I64) => duration = reader.integer(kind)?,
-            (10, ThriftType::List) => span.tags = tags(reader, elements)?,
+            (10, ThriftType::List) => span.tags = read_tags(reader, elements)?,
             (11, ThriftType::List) => reader.structs(|reader| {
-                span.logs.push(log(reader, elements)?);
+                span.logs.push(read_log(reader, elements)?);
                 Ok(())
             })?,
             _ => return Ok(false),
         }
         Ok(true)
     })?;
-    span.trace_id = trace_id.map(id).concat();
-    span.start = nanoseconds(start);
-    span.end = nanoseconds(start.saturating_add(duration));
+
+    span.trace_id = trace_id.map(id_bytes).concat();
+    span.start = to_nanoseconds(start);
+    span.end = to_nanoseconds(start.saturating_add(duration));
     Ok(span)
 }
 
-fn reference(
+fn read_reference(
     reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<SpanReference, FormatError> {
     elements.count()?;
-    let (mut kind_of, mut trace_id, mut span_id) = (0, [0; 2], 0);
+    let mut kind_of = 0;
+    let mut trace_id = [0; 2];
+    let mut span_id = 0;
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::I32) => kind_of = reader.integer(kind)?,
@@ -150,44 +159,46 @@ fn reference(
         Ok(true)
     })?;
     Ok(SpanReference {
-        trace_id: trace_id.map(id).concat(),
-        span_id: id(span_id),
+        trace_id: trace_id.map(id_bytes).concat(),
+        span_id: id_bytes(span_id),
         is_parent: kind_of == 0,
     })
 }
 
-fn log(
+fn read_log(
     reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<(u64, AttributeMap), FormatError> {
     elements.count()?;
-    let (mut time, mut fields) = (0, AttributeMap::default());
+    let mut time = 0;
+    let mut fields = AttributeMap::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::I64) => time = reader.integer(kind)?,
-            (2, ThriftType::List) => fields = tags(reader, elements)?,
+            (2, ThriftType::List) => fields = read_tags(reader, elements)?,
             _ => return Ok(false),
         }
         Ok(true)
     })?;
-    Ok((nanoseconds(time), fields))
+    Ok((to_nanoseconds(time), fields))
 }
 
-fn tags(
+fn read_tags(
     reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<AttributeMap, FormatError> {
     let mut tags = Vec::new();
     reader.structs(|reader| {
         elements.count()?;
-        tags.push(tag(reader)?);
+        tags.push(read_tag(reader)?);
         Ok(())
     })?;
     Ok(AttributeMap::new(tags))
 }
 
-fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value), FormatError> {
-    let (mut key, mut type_of) = (String::new(), 0);
+fn read_tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value), FormatError> {
+    let mut key = String::new();
+    let mut type_of = 0;
     // Absent values default to zero.
     let mut values = [
         Value::StringValue(String::new()),
@@ -196,6 +207,7 @@ fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value), FormatError> {
         Value::IntValue(0),
         Value::BytesValue(Vec::new()),
     ];
+
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::Bytes) => key = reader.text()?,
@@ -209,19 +221,20 @@ fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value), FormatError> {
         }
         Ok(true)
     })?;
+
     let at = usize::try_from(type_of).unwrap_or(usize::MAX);
     let value = values
         .into_iter()
         .nth(at)
-        .unwrap_or_else(|| super::unknown(type_of));
+        .unwrap_or_else(|| super::unknown_value(type_of));
     Ok((key, value))
 }
 
-fn id(number: i64) -> Vec<u8> {
+fn id_bytes(number: i64) -> Vec<u8> {
     number.to_be_bytes().to_vec()
 }
 
-fn nanoseconds(microseconds: i64) -> u64 {
+fn to_nanoseconds(microseconds: i64) -> u64 {
     let microseconds = u64::try_from(microseconds).unwrap_or(0);
     lenient::timestamp(microseconds, lenient::MICROSECOND)
 }

@@ -78,7 +78,8 @@ impl ProfileBuilder {
     pub fn mapping(&mut self, mapping: Mapping<'_>) -> u64 {
         self.mappings += 1;
         let mut message = Vec::new();
-        let (path, build_id) = (self.text(mapping.path), self.text(mapping.build_id));
+        let path = self.text(mapping.path);
+        let build_id = self.text(mapping.build_id);
         for (field, value) in [
             (1, self.mappings),
             (2, mapping.start),
@@ -179,11 +180,11 @@ mod tests {
         });
         let main = builder.function("main");
         assert_eq!(builder.function("main"), main);
-        let places = [
+        let locations = [
             builder.location(binary, 0x10, Some(main)),
             builder.location(binary, 0x20, None),
         ];
-        builder.sample(&places, 7, &[("pid", "1")]);
+        builder.sample(&locations, 7, &[("pid", "1")]);
         let profile = builder.finish(Times {
             taken: 5,
             ..Times::default()
@@ -195,7 +196,7 @@ mod tests {
         assert_eq!(texts[0], b"");
         let sample = bytes(&profile, SAMPLE).unwrap();
         let stack: Vec<u64> = varints(sample, 1).collect();
-        assert_eq!((stack, varint(sample, 2)), (places.to_vec(), 7));
+        assert_eq!((stack, varint(sample, 2)), (locations.to_vec(), 7));
         assert_eq!(text(bytes(sample, 3).unwrap(), 1), b"pid");
         assert_eq!(text(bytes(&profile, FUNCTION).unwrap(), 2), b"main");
         assert_eq!(text(bytes(&profile, MAPPING).unwrap(), 5), b"/bin/a");
@@ -204,7 +205,7 @@ mod tests {
             (text(kind, 1), text(kind, 2)),
             (&b"cpu"[..], &b"nanoseconds"[..])
         );
-        let lines = all(&profile, LOCATION).map(|place| bytes(place, 4).is_some());
+        let lines = all(&profile, LOCATION).map(|location| bytes(location, 4).is_some());
         assert_eq!(lines.collect::<Vec<_>>(), [true, false]);
     }
 }

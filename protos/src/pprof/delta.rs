@@ -75,6 +75,7 @@ impl Delta {
                 *sum = sum.saturating_add(*value);
             }
         }
+
         let now = DeltaBaseline {
             time: tables.time,
             stacks: samples
@@ -87,23 +88,25 @@ impl Delta {
             self.last = Some(now);
             return Ok(None);
         };
-        let is_anew = last.has_restarted(&now, &is_counted);
-        let mut kept = Vec::new();
+
+        let has_restarted = last.has_restarted(&now, &is_counted);
+        let mut changed = Vec::new();
         for mut sample in samples {
-            if let Some(before) = last.stacks.get(&sample.key).filter(|_| !is_anew) {
+            if let Some(before) = last.stacks.get(&sample.key).filter(|_| !has_restarted) {
                 let counted = is_counted.iter().zip(&mut sample.values).zip(before);
                 for ((_, value), before) in counted.filter(|((is_counted, _), _)| **is_counted) {
                     *value = value.wrapping_sub(*before);
                 }
             }
             if sample.values.iter().any(|value| *value != 0) {
-                kept.push(sample);
+                changed.push(sample);
             }
         }
+
         let duration = now.time.saturating_sub(last.time);
-        let made = tables.write(profile, &kept, duration)?;
+        let difference = tables.write(profile, &changed, duration)?;
         self.last = Some(now);
-        Ok(Some(made))
+        Ok(Some(difference))
     }
 }
 
@@ -178,8 +181,8 @@ impl<'a> ProfileTables<'a> {
         let each = self.types.iter().map(|kind| {
             let name = self.text(field::varint(kind, 1))?;
             let unit = self.text(field::varint(kind, 2))?;
-            let is_it = |(a, b): &(&str, &str)| a.as_bytes() == name && b.as_bytes() == unit;
-            Ok(counted.iter().any(is_it))
+            let is_match = |(a, b): &(&str, &str)| a.as_bytes() == name && b.as_bytes() == unit;
+            Ok(counted.iter().any(is_match))
         });
         each.collect()
     }
@@ -187,7 +190,7 @@ impl<'a> ProfileTables<'a> {
     /// Returns the samples, merging those with the same stack and labels.
     fn samples(&self, values: usize) -> Result<Vec<DeltaSample<'a>>, ProfileError> {
         let mut samples: Vec<DeltaSample<'a>> = Vec::with_capacity(self.samples.len());
-        let mut places = HashMap::with_capacity(self.samples.len());
+        let mut indexes = HashMap::with_capacity(self.samples.len());
         let mut identities = HashMap::with_capacity(self.locations.len());
         let mut scratch = Vec::new();
         for message in &self.samples {
@@ -195,10 +198,11 @@ impl<'a> ProfileTables<'a> {
             for location in field::varints(message, STACK) {
                 let identity = match identities.entry(location) {
                     Entry::Occupied(known) => *known.get(),
-                    Entry::Vacant(place) => *place.insert(self.identity(location)?),
+                    Entry::Vacant(entry) => *entry.insert(self.identity(location)?),
                 };
                 scratch.extend_from_slice(&identity.to_le_bytes());
             }
+
             let mut labels = field::all(message, LABEL)
                 .map(|label| self.label(label))
                 .collect::<Result<Vec<u64>, _>>()?;
@@ -211,17 +215,18 @@ impl<'a> ProfileTables<'a> {
             if own.len() != values {
                 return malformed("has a sample with the wrong number of values");
             }
-            match places.entry(key) {
-                Entry::Vacant(place) => {
-                    place.insert(samples.len());
+
+            match indexes.entry(key) {
+                Entry::Vacant(entry) => {
+                    entry.insert(samples.len());
                     samples.push(DeltaSample {
                         key,
                         message,
                         values: own,
                     });
                 }
-                Entry::Occupied(place) => {
-                    let sample = &mut samples[*place.get()];
+                Entry::Occupied(entry) => {
+                    let sample = &mut samples[*entry.get()];
                     for (sum, value) in sample.values.iter_mut().zip(own) {
                         *sum = sum.wrapping_add(value);
                     }
@@ -268,9 +273,11 @@ impl<'a> ProfileTables<'a> {
         samples: &[DeltaSample<'_>],
         duration: u64,
     ) -> Result<Vec<u8>, ProfileError> {
-        let needed = TableReferences::of(self, profile, samples)?;
+        let needed = TableReferences::collect(self, profile, samples)?;
         let mut out = Vec::with_capacity(profile.len() / 4);
-        let (mut text, mut has_samples) = (0, false);
+        let mut text = 0;
+        let mut has_samples = false;
+
         for field in Fields::new(profile) {
             match (field.number, field.value) {
                 (SAMPLE, _) => {
@@ -302,6 +309,7 @@ impl<'a> ProfileTables<'a> {
                 _ => out.extend_from_slice(field.raw),
             }
         }
+
         write_varint(&mut out, DURATION, duration);
         Ok(out)
     }
@@ -309,7 +317,8 @@ impl<'a> ProfileTables<'a> {
 
 impl DeltaSample<'_> {
     fn write(&self, out: &mut Vec<u8>) {
-        let (mut sample, mut values) = (Vec::with_capacity(self.message.len()), Vec::new());
+        let mut sample = Vec::with_capacity(self.message.len());
+        let mut values = Vec::new();
         for field in Fields::new(self.message).filter(|field| field.number != VALUES) {
             sample.extend_from_slice(field.raw);
         }
@@ -329,7 +338,7 @@ struct TableReferences {
 }
 
 impl TableReferences {
-    fn of(
+    fn collect(
         tables: &ProfileTables<'_>,
         profile: &[u8],
         samples: &[DeltaSample<'_>],
@@ -349,6 +358,7 @@ impl TableReferences {
                 needed.collect_strings(label, &[1, 2, 4])?;
             }
         }
+
         for location in needed.locations.keys() {
             let message = tables.locations.get(location).copied().unwrap_or_default();
             for line in field::all(message, 4) {
@@ -360,6 +370,7 @@ impl TableReferences {
                 needed.collect_strings(function, &[2, 3, 4])?;
             }
         }
+
         for field in Fields::new(profile) {
             match (field.number, field.value) {
                 (SAMPLE_TYPE | PERIOD_TYPE, Value::Bytes(kind)) => {
@@ -495,11 +506,13 @@ pub(super) mod tests {
                 profile.texts.len() - 1
             }) as i64
         };
+
         for (at, kind) in KINDS.iter().enumerate() {
             let name = text(&mut profile, kind);
             let unit = 1 + (at % 2) as i64;
             profile.types.push(ValueType { name, unit });
         }
+
         for (functions, values) in stacks {
             let mut stack = StackSample {
                 values: values.to_vec(),
@@ -526,7 +539,7 @@ pub(super) mod tests {
     }
 
     /// Returns the stacks with their values, the time and the duration.
-    fn shown(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
+    fn decode_stacks(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
         let profile = TestProfile::decode(bytes).unwrap();
         let name = |location: &u64| {
             let mut functions = profile.functions.iter();
@@ -548,6 +561,7 @@ pub(super) mod tests {
             &[(&["a", "main"], [5, 50, 1, 10]), (&["b"], [1, 1, 0, 0])],
         );
         assert_eq!(delta.since_last(&first), Ok(None));
+
         let second = profile(
             250,
             &[
@@ -557,20 +571,21 @@ pub(super) mod tests {
                 (&["a", "main"], [4, 40, 0, 0]),
             ],
         );
-        let made = delta.since_last(&second).unwrap().unwrap();
+        let difference = delta.since_last(&second).unwrap().unwrap();
         let expected = vec![
             ("new".to_owned(), vec![2, 20, 2, 20]),
             ("a;main".to_owned(), vec![3, 30, 1, 10]),
         ];
-        assert_eq!(shown(&made), (expected, 250, 150));
-        let profile = TestProfile::decode(&*made).unwrap();
+        assert_eq!(decode_stacks(&difference), (expected, 250, 150));
+
+        let profile = TestProfile::decode(&*difference).unwrap();
         assert!(
             !profile.texts.contains(&"b".to_owned()),
             "{:?}",
             profile.texts
         );
         assert_eq!((profile.functions.len(), profile.locations.len()), (3, 3));
-        assert_eq!(crate::pprof::check(&made), Ok(250));
+        assert_eq!(crate::pprof::check(&difference), Ok(250));
     }
 
     #[test]
@@ -579,8 +594,11 @@ pub(super) mod tests {
         let old = profile(1, &[(&["a"], [1000, 9000, 1, 1]), (&["b"], [5, 5, 0, 0])]);
         delta.since_last(&old).unwrap();
         let new = profile(2, &[(&["a"], [10, 90, 1, 1])]);
-        let made = delta.since_last(&new).unwrap().unwrap();
-        assert_eq!(shown(&made).0, [("a".to_owned(), vec![10, 90, 1, 1])]);
+        let difference = delta.since_last(&new).unwrap().unwrap();
+        assert_eq!(
+            decode_stacks(&difference).0,
+            [("a".to_owned(), vec![10, 90, 1, 1])]
+        );
     }
 
     #[test]
@@ -599,15 +617,15 @@ pub(super) mod tests {
             },
             |profile| profile.types[0].name = -1,
         ];
-        for harm in broken {
+        for corrupt in broken {
             let mut profile = decoded.clone();
-            harm(&mut profile);
+            corrupt(&mut profile);
             assert!(delta.since_last(&profile.encode_to_vec()).is_err());
         }
         let next = profile(3, &[(&["a"], [4, 4, 0, 0])]);
-        let made = delta.since_last(&next).unwrap().unwrap();
+        let difference = delta.since_last(&next).unwrap().unwrap();
         assert_eq!(
-            shown(&made),
+            decode_stacks(&difference),
             (vec![("a".to_owned(), vec![3, 3, 0, 0])], 3, 2)
         );
     }
@@ -631,10 +649,13 @@ pub(super) mod tests {
         let mut delta = Delta::new(COUNTED);
         delta.since_last(&profile.encode_to_vec()).unwrap();
         profile.samples[1].values[0] = 4;
-        let made = delta.since_last(&profile.encode_to_vec()).unwrap().unwrap();
-        let made = TestProfile::decode(&*made).unwrap();
-        assert_eq!(made.samples.len(), 1);
-        assert_eq!(made.samples[0].labels, [PprofLabel { key: 1, number: 8 }]);
-        assert_eq!(made.samples[0].values, [3, 0, 0, 0]);
+        let difference = delta.since_last(&profile.encode_to_vec()).unwrap().unwrap();
+        let difference = TestProfile::decode(&*difference).unwrap();
+        assert_eq!(difference.samples.len(), 1);
+        assert_eq!(
+            difference.samples[0].labels,
+            [PprofLabel { key: 1, number: 8 }]
+        );
+        assert_eq!(difference.samples[0].values, [3, 0, 0, 0]);
     }
 }

@@ -51,15 +51,18 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
     let first = field::varint(profile, DEFAULT_SAMPLE_TYPE);
     let mut types = tables.types.iter();
     let found = types.rposition(|kind| first != 0 && field::varint(kind, 1) == first);
-    let Some(shown) = found.or_else(|| tables.types.len().checked_sub(1)) else {
+    let Some(type_index) = found.or_else(|| tables.types.len().checked_sub(1)) else {
         return malformed("has no sample type");
     };
-    let (mut sums, mut stack) = (CallTree::default(), Vec::new());
+
+    let mut sums = CallTree::default();
+    let mut stack = Vec::new();
     for sample in &tables.samples {
-        let value = field::varints(sample, VALUES).nth(shown).map(signed);
+        let value = field::varints(sample, VALUES).nth(type_index).map(signed);
         let Some(value) = value.and_then(|value| u64::try_from(value).ok()) else {
             continue;
         };
+
         stack.clear();
         for location in field::varints(sample, STACK) {
             let Some(message) = tables.locations.get(&location) else {
@@ -68,14 +71,17 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
             let before = stack.len();
             let lines = field::all(message, 4).map(|line| field::varint(line, 1));
             let functions = lines.map(|line| tables.functions.get(&line));
-            stack.extend(functions.map(|it| it.map_or(0, |it| field::varint(it, 2))));
+            stack.extend(
+                functions.map(|function| function.map_or(0, |function| field::varint(function, 2))),
+            );
             if stack.len() == before {
                 stack.push(0);
             }
         }
         sums.add(stack.iter().rev().take(DEPTH_MAX).copied(), value);
     }
-    let kind = tables.types[shown];
+
+    let kind = tables.types[type_index];
     Ok(FlameGraph {
         kind: text(field::varint(kind, 1))?,
         unit: text(field::varint(kind, 2))?,
@@ -88,7 +94,7 @@ struct CallTree {
     /// The root is at index 0.
     calls: Vec<CallNode>,
     /// Node index by parent index and name.
-    places: HashMap<(usize, u64), usize>,
+    indexes: HashMap<(usize, u64), usize>,
 }
 
 #[derive(Default)]
@@ -102,7 +108,7 @@ impl Default for CallTree {
     fn default() -> Self {
         Self {
             calls: vec![CallNode::default()],
-            places: HashMap::new(),
+            indexes: HashMap::new(),
         }
     }
 }
@@ -110,20 +116,20 @@ impl Default for CallTree {
 impl CallTree {
     /// Adds a stack, root first.
     fn add(&mut self, stack: impl Iterator<Item = u64>, value: u64) {
-        let mut at = 0;
-        self.calls[at].value = self.calls[at].value.saturating_add(value);
+        let mut node = 0;
+        self.calls[node].value = self.calls[node].value.saturating_add(value);
         for name in stack {
             let next = self.calls.len();
-            let place = *self.places.entry((at, name)).or_insert(next);
-            if place == next {
+            let child = *self.indexes.entry((node, name)).or_insert(next);
+            if child == next {
                 self.calls.push(CallNode {
                     name,
                     ..CallNode::default()
                 });
-                self.calls[at].calls.push(place);
+                self.calls[node].calls.push(child);
             }
-            at = place;
-            self.calls[at].value = self.calls[at].value.saturating_add(value);
+            node = child;
+            self.calls[node].value = self.calls[node].value.saturating_add(value);
         }
     }
 
@@ -179,7 +185,8 @@ mod tests {
         let stack = vec!["again"; 10_000];
         let bytes = profile(1, &[(stack.as_slice(), [1; 4])]);
         let found = flame_graph(&bytes).unwrap();
-        let (mut at, mut depth) = (&found.whole, 0);
+        let mut at = &found.whole;
+        let mut depth = 0;
         while let Some(call) = at.calls.first() {
             (at, depth) = (call, depth + 1);
         }

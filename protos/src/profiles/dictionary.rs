@@ -68,7 +68,8 @@ fn check_message(
             check_message(inner, field.value.bytes().unwrap_or_default(), lengths)?;
         } else if let Some(table) = table_of(descriptor) {
             // Index 0 means "not set", and some clients omit the tables that they do not use.
-            let (length, mut indexes) = (lengths[table], field::varints(field.raw, field.number));
+            let length = lengths[table];
+            let mut indexes = field::varints(field.raw, field.number);
             if let Some(index) = indexes.find(|index| *index >= length.max(1)) {
                 return Err(ProfilesError::Index {
                     field: descriptor.name,

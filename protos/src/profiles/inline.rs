@@ -33,14 +33,14 @@ pub fn inline_strings(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatErr
 }
 
 fn has_references(name: MessageName, message: &[u8]) -> bool {
-    Fields::new(message).any(|field| match child(name, field) {
+    Fields::new(message).any(|field| match nested_message(name, field) {
         Some((inner, content)) => has_references(inner, content),
         None => string_index(name, field).is_some(),
     })
 }
 
 /// The message in a field, if it can contain attributes of a resource or scope.
-fn child(name: MessageName, field: Field<'_>) -> Option<(MessageName, &[u8])> {
+fn nested_message(name: MessageName, field: Field<'_>) -> Option<(MessageName, &[u8])> {
     match name.field(field.number)?.kind {
         FieldKind::Message(MessageName::Profile | MessageName::ProfilesDictionary) => None,
         FieldKind::Message(inner) => Some((inner, field.value.bytes()?)),
@@ -79,7 +79,7 @@ impl StringInliner<'_> {
             name == MessageName::KeyValue && field::varint(message, KEY_STRINDEX) != 0;
         let mut out = Vec::new();
         for field in Fields::new(message) {
-            if let Some((inner, content)) = child(name, field) {
+            if let Some((inner, content)) = nested_message(name, field) {
                 write_bytes(&mut out, field.number, &self.copy(inner, content)?);
             } else if let Some(index) = string_index(name, field) {
                 let string = self.strings.get(index).copied().unwrap_or_default();

@@ -35,6 +35,7 @@ pub fn split(
             members.push(resource.bytes());
         }
     }
+
     if buckets.len() == 1
         && !has_empty
         && let Some((bucket, (items, _))) = buckets.pop_first()
@@ -45,6 +46,7 @@ pub fn split(
             body: body.clone(),
         }];
     }
+
     if !meter.charge(2 * ENTRY_BYTES * dictionary::entries(body).count()) {
         return Vec::new();
     }
@@ -62,29 +64,31 @@ pub fn split(
 
 /// Copies the wanted profiles, which are numbered from 0, with their resources and scopes.
 pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
-    let (mut next, mut kept) = (0, Vec::new());
+    let mut next = 0;
+    let mut selected = Vec::new();
     for resource in resources(body) {
-        kept.extend(retain(resource.bytes(), SCOPES, |scope| {
-            retain(scope, ENTRIES, |profile| {
+        selected.extend(retain_children(resource.bytes(), SCOPES, |scope| {
+            retain_children(scope, ENTRIES, |profile| {
                 next += 1;
                 wanted(next - 1).then(|| profile.to_vec())
             })
         }));
     }
-    let kept: Vec<&[u8]> = kept.iter().map(Vec::as_slice).collect();
+    let selected: Vec<&[u8]> = selected.iter().map(Vec::as_slice).collect();
     let tables = read_tables(body);
     PartBuilder::new(&tables)
-        .build(&kept, &mut Unmetered)
+        .build(&selected, &mut Unmetered)
         .unwrap_or_default()
 }
 
 /// Replaces or removes the children in field `number`. Returns `None` if none remains.
-fn retain(
+fn retain_children(
     message: &[u8],
     number: u32,
     mut keep: impl FnMut(&[u8]) -> Option<Vec<u8>>,
 ) -> Option<Vec<u8>> {
-    let (mut out, mut has_children) = (Vec::new(), false);
+    let mut out = Vec::new();
+    let mut has_children = false;
     for field in Fields::new(message) {
         if field.number != number {
             out.extend_from_slice(field.raw);
@@ -133,6 +137,7 @@ impl<'a> PartBuilder<'a> {
                 .charge(BufferCharge::FACTOR * (message.len() + 2))
                 .then_some(())
         };
+
         let mut out = Vec::new();
         for &resource in resources {
             charge(resource)?;
@@ -142,10 +147,12 @@ impl<'a> PartBuilder<'a> {
                 &self.copy(MessageName::ResourceProfiles, resource),
             );
         }
+
         let mut tables = PerTable::<Vec<u8>>::default();
         while let Some((table, entry)) = self.pending.pop_front() {
             charge(entry)?;
-            let (encoded, number) = (&mut tables[table], TABLES[table].number);
+            let encoded = &mut tables[table];
+            let number = TABLES[table].number;
             match TABLES[table].kind {
                 FieldKind::Message(name) => write_bytes(encoded, number, &self.copy(name, entry)),
                 _ => write_bytes(encoded, number, entry),

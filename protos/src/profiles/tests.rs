@@ -71,7 +71,8 @@ fn parts_hold_only_their_own_dictionary_entries() {
 #[test]
 fn indexes_outside_any_table_are_refused() {
     for table in dictionary::TABLES {
-        let (mut json, key) = (request(&["a"]), table.name.replace("_t", "T"));
+        let mut json = request(&["a"]);
+        let key = table.name.replace("_t", "T");
         json["dictionary"][key].as_array_mut().unwrap().pop();
         let error = check(&encode(&json), &Budget::default()).unwrap_err();
         assert!(error.to_string().contains(table.name), "{error}");
@@ -109,7 +110,8 @@ fn copies_of_shared_strings_are_charged() {
     }
     let mut json = request(&[&"a".repeat(10_000)]);
     json["resourceProfiles"] = vec![json["resourceProfiles"][0].clone(); 200].into();
-    let (body, mut buckets) = (encode(&json), 0..);
+    let body = encode(&json);
+    let mut buckets = 0..;
     let budget = Budget {
         heap: 1 << 20,
         ..Budget::default()

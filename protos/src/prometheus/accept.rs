@@ -15,7 +15,7 @@ use super::edit::labels_len;
 use super::exemplars::join_exemplars;
 use super::histogram::{check_histogram, write_bytes};
 use super::labels::{LabelSet, pair};
-use super::translate::render;
+use super::translate::format_labels;
 use crate::accept::replace_invalid_utf8;
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
@@ -131,7 +131,7 @@ enum SeriesError {
 impl SeriesError {
     /// Formats the error with the series' labels.
     fn message(&self, series: &[u8]) -> String {
-        let what = match self {
+        let problem = match self {
             Self::NoName => "the series has no name".to_owned(),
             Self::Empty => "the series has neither samples nor histograms".to_owned(),
             Self::Text => "a label is not UTF-8".to_owned(),
@@ -139,11 +139,11 @@ impl SeriesError {
             Self::Reference => {
                 "a symbol reference is out of range, or a label has no value".to_owned()
             }
-            Self::Histogram(what) => format!("native histogram: {what}"),
+            Self::Histogram(problem) => format!("native histogram: {problem}"),
             Self::EmptyLabelName => "a label has no name".to_owned(),
         };
         let labels = &series[..labels_len(series)];
-        let mut message = format!("{what}: {}", render(labels));
+        let mut message = format!("{problem}: {}", format_labels(labels));
         if message.len() > MESSAGE_BYTES {
             let end = message.floor_char_boundary(MESSAGE_BYTES);
             message.truncate(end);
@@ -176,6 +176,7 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
     let mut writer: Option<Vec<u8>> = None;
     let mut fields = Fields::new(body);
     let mut at = 0;
+
     while let Some(field) = fields.next() {
         let start = std::mem::replace(&mut at, fields.offset());
         let is_text = is_text
@@ -183,13 +184,13 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
         let keep = match (field.number, field.value) {
             (1, Value::Bytes(series)) => {
                 let written = count_v1(series);
-                let looked = if is_text {
+                let label_order = if is_text {
                     check_labels(series)
                 } else {
                     Err(SeriesError::Text)
                 };
                 match (
-                    looked,
+                    label_order,
                     field::all(series, 4).try_for_each(validate_histogram),
                 ) {
                     // Empty series are legal in 1.0 but carry nothing.
@@ -200,7 +201,7 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
                     }
                     (Ok(LabelOrder::Careless), Ok(())) => {
                         let out = writer.get_or_insert_with(|| body[..start].to_vec());
-                        match rewrite(series, &mut set, out) {
+                        match write_canonical(series, &mut set, out) {
                             Ok(()) => accepted.written += written,
                             Err(error) => {
                                 accepted.reject(written.items(), &error, series);
@@ -220,12 +221,14 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
             }
             _ => false,
         };
+
         match (&mut writer, keep) {
             (Some(out), true) => out.extend_from_slice(field.raw),
             (None, false) => writer = Some(body[..start].to_vec()),
             _ => {}
         }
     }
+
     accepted.body = writer;
     accepted
 }
@@ -271,6 +274,7 @@ fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
     let mut before = "";
     let mut named = false;
     let mut are_first = true;
+
     for field in Fields::new(series) {
         if field.number != 1 {
             are_first = false;
@@ -291,6 +295,7 @@ fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
         named |= name == NAME && !value.is_empty();
         before = name;
     }
+
     if named {
         Ok(order)
     } else {
@@ -303,7 +308,11 @@ fn validate_histogram(histogram: &[u8]) -> Result<(), SeriesError> {
 }
 
 /// Appends a 1.0 series with canonical labels.
-fn rewrite(series: &[u8], set: &mut LabelSet, out: &mut Vec<u8>) -> Result<(), SeriesError> {
+fn write_canonical(
+    series: &[u8],
+    set: &mut LabelSet,
+    out: &mut Vec<u8>,
+) -> Result<(), SeriesError> {
     set.clear();
     for (name, value) in field::all(series, 1).filter_map(pair) {
         set.push(name, value);

@@ -25,6 +25,7 @@ pub fn edit(body: &[u8], mut decide: impl FnMut(Labels<'_>) -> Edit) -> Option<(
     let mut written = Written::default();
     let mut fields = Fields::new(body);
     let mut at = 0;
+
     while let Some(field) = fields.next() {
         let start = std::mem::replace(&mut at, fields.offset());
         let (1, Value::Bytes(series)) = (field.number, field.value) else {
@@ -34,6 +35,7 @@ pub fn edit(body: &[u8], mut decide: impl FnMut(Labels<'_>) -> Edit) -> Option<(
             }
             continue;
         };
+
         let end = labels_len(series);
         let edit = decide(Labels::new(&series[..end]));
         if edit != Edit::Drop {
@@ -135,18 +137,20 @@ mod tests {
                 .finish();
         }
         let (body, written) = writer.take();
+
         assert_eq!(edit(&body, |_| Edit::Keep), None);
         let other: Arc<[u8]> = labels("other").into();
-        let (edited, left) = edit(&body, |labels| match labels.get("__name__") {
+        let (edited, remaining) = edit(&body, |labels| match labels.get("__name__") {
             "a" => Edit::Keep,
             "b" => Edit::Drop,
             _ => Edit::Relabel(other.clone()),
         })
         .unwrap();
         assert_eq!(
-            (left.samples, left.exemplars, left.metadata),
+            (remaining.samples, remaining.exemplars, remaining.metadata),
             (written.samples - 1, written.exemplars - 1, 1)
         );
+
         let before = WriteRequest::decode(&body[..]).unwrap();
         let after = WriteRequest::decode(&edited[..]).unwrap();
         assert_eq!(after.metadata, before.metadata);

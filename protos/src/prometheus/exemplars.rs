@@ -24,32 +24,35 @@ pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
     }
     let mut all: Vec<JoinedSeries<'_>> = Vec::new();
     // By labels: the index of each series with samples, and exemplars still waiting for one.
-    let mut places: HashMap<&[u8], usize> = HashMap::new();
+    let mut indexes: HashMap<&[u8], usize> = HashMap::new();
     let mut waiting: HashMap<&[u8], Vec<SeriesView<'_>>> = HashMap::new();
     let mut is_changed = false;
+
     for series in super::series(body) {
         let labels = series.labels().encoded();
         if !is_exemplar_only(series) {
-            places.insert(labels, all.len());
+            indexes.insert(labels, all.len());
             let waited = waiting.remove(labels).unwrap_or_default();
             is_changed |= !waited.is_empty();
             all.push(JoinedSeries {
                 series,
-                exemplars: waited.into_iter().flat_map(exemplars).collect(),
+                exemplars: waited.into_iter().flat_map(encoded_exemplars).collect(),
             });
-        } else if let Some(whole) = places.get(labels).and_then(|place| all.get_mut(*place)) {
-            whole.exemplars.extend(exemplars(series));
+        } else if let Some(joined) = indexes.get(labels).and_then(|index| all.get_mut(*index)) {
+            joined.exemplars.extend(encoded_exemplars(series));
             is_changed = true;
         } else {
             waiting.entry(labels).or_default().push(series);
         }
     }
+
     if !is_changed {
         return None;
     }
+
     let mut out = Vec::with_capacity(body.len());
-    for whole in all {
-        whole.write(&mut out);
+    for joined in all {
+        joined.write(&mut out);
     }
     let others = super::series(body).filter(|series| {
         is_exemplar_only(*series) && waiting.contains_key(series.labels().encoded())
@@ -71,7 +74,7 @@ fn is_exemplar_only(series: SeriesView<'_>) -> bool {
     parts.next().is_some_and(|first| first.number == 3) && parts.all(|part| part.number == 3)
 }
 
-fn exemplars(series: SeriesView<'_>) -> impl Iterator<Item = &[u8]> {
+fn encoded_exemplars(series: SeriesView<'_>) -> impl Iterator<Item = &[u8]> {
     field::all(series.message, 3)
 }
 
@@ -80,7 +83,7 @@ impl JoinedSeries<'_> {
         if self.exemplars.is_empty() {
             return write_bytes(out, 1, self.series.message);
         }
-        self.exemplars.extend(exemplars(self.series));
+        self.exemplars.extend(encoded_exemplars(self.series));
         // Prometheus rejects out-of-order exemplars.
         self.exemplars
             .sort_by_key(|exemplar| field::varint(exemplar, 3) as i64);

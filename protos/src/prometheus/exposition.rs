@@ -180,9 +180,10 @@ impl TextParser {
                     .lines
                     .error(LineError::new(0, Problem::BehindEnd), &range));
             }
+
             let bytes = self.lines.bytes(&range);
             let line = match self.dialect {
-                TextDialect::Text => line::text(bytes, expected),
+                TextDialect::Text => line::parse_text(bytes, expected),
                 TextDialect::OpenMetrics => line::open_metrics(bytes, expected),
             };
             match line {
@@ -199,11 +200,12 @@ impl TextParser {
                 Err(fault) => return Err(self.lines.error(fault, &range)),
             }
         };
+
         if let LineContent::Kind { kind, .. } = content {
             self.kind = kind;
         }
         self.lines.consume(&range);
-        Ok(Some(Entry::of_line(
+        Ok(Some(Entry::from_line(
             self.lines.bytes(&range),
             content,
             self.dialect,

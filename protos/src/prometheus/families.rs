@@ -65,12 +65,12 @@ impl Families {
 
     /// Sets a family's HELP text. Returns whether it changed.
     pub fn set_help(&mut self, name: &str, help: &str) -> bool {
-        self.with(name, |family| replace(&mut family.help, help))
+        self.with(name, |family| replace_if_changed(&mut family.help, help))
     }
 
     /// Sets a family's unit. Returns whether it changed.
     pub fn set_unit(&mut self, name: &str, unit: &str) -> bool {
-        self.with(name, |family| replace(&mut family.unit, unit))
+        self.with(name, |family| replace_if_changed(&mut family.unit, unit))
     }
 
     fn with(&mut self, name: &str, change: impl FnOnce(&mut Family) -> bool) -> bool {
@@ -92,11 +92,11 @@ impl Families {
 
     /// Returns a series' family and the metric name that the OpenTelemetry Collector gives it.
     /// Counters keep their suffix.
-    pub(super) fn of<'n>(&self, series: &'n str) -> Option<(&'n str, &Family)> {
+    pub(super) fn find_for_series<'n>(&self, series: &'n str) -> Option<(&'n str, &Family)> {
         if let Some(family) = self.get(series) {
             return Some((series, family));
         }
-        let stem = stem(series);
+        let stem = strip_type_suffix(series);
         let family = self.get(stem)?;
         match family.kind {
             MetricKind::Counter => Some((series, family)),
@@ -111,7 +111,7 @@ impl Family {
     }
 }
 
-fn replace(text: &mut Box<str>, with: &str) -> bool {
+fn replace_if_changed(text: &mut Box<str>, with: &str) -> bool {
     let is_new = **text != *with;
     if is_new {
         *text = with.into();
@@ -120,7 +120,7 @@ fn replace(text: &mut Box<str>, with: &str) -> bool {
 }
 
 /// Strips the type suffix from a series name.
-pub(super) fn stem(series: &str) -> &str {
+pub(super) fn strip_type_suffix(series: &str) -> &str {
     SUFFIXES
         .iter()
         .filter_map(|suffix| series.strip_suffix(suffix))
@@ -154,7 +154,7 @@ mod tests {
             ("_total", None),
         ];
         for (series, expected) in table {
-            let found = families.of(series).map(|(name, _)| name);
+            let found = families.find_for_series(series).map(|(name, _)| name);
             assert_eq!(found, expected, "{series}");
         }
     }

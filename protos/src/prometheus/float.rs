@@ -16,7 +16,7 @@ const EXPONENT_MIN: i32 = -4;
 pub fn parse_float(text: &[u8]) -> Option<f64> {
     if text.len() <= EXACT_DIGITS
         && !text.is_empty()
-        && let Some(value) = digits(text)
+        && let Some(value) = parse_digits(text)
     {
         return Some(value as f64);
     }
@@ -38,7 +38,7 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
 
 /// Fast path for unsigned integers.
 #[inline]
-fn digits(text: &[u8]) -> Option<u64> {
+fn parse_digits(text: &[u8]) -> Option<u64> {
     text.iter().try_fold(0u64, |value, &byte| {
         let digit = byte.wrapping_sub(b'0');
         (digit < 10).then(|| value * 10 + u64::from(digit))
@@ -57,6 +57,7 @@ pub fn format_float(out: &mut String, value: f64) {
     if value.is_infinite() {
         return out.push_str(if value > 0.0 { "+Inf" } else { "-Inf" });
     }
+
     let shortest = format!("{value:e}");
     let (mantissa, exponent) = shortest.split_once('e').unwrap_or((&shortest, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -68,6 +69,7 @@ pub fn format_float(out: &mut String, value: f64) {
         }
         return;
     }
+
     out.push_str(mantissa);
     out.push('e');
     out.push(if exponent < 0 { '-' } else { '+' });
@@ -104,12 +106,14 @@ mod tests {
             let read = parse_float(text.as_bytes()).map(f64::to_bits);
             assert_eq!(read, Some(f64::to_bits(value)), "{text}");
         }
+
         for text in ["NaN", "nan"] {
             assert_eq!(
                 parse_float(text.as_bytes()).map(f64::to_bits),
                 Some(crate::prometheus::NORMAL_NAN)
             );
         }
+
         let bad = [
             "", " ", "+", ".", "e3", "1e", "1_000", "0x10", "0x1p4", "+NaN", "-nan", "1e400",
             "1,5", "nano", "infinit", "1\r", "½",

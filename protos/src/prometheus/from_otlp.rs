@@ -230,6 +230,7 @@ impl Converter {
         );
         self.dropped = Dropped::default();
         self.may_be_out_of_order = false;
+
         for resource in resources(body) {
             let mut request = ResourceContext {
                 options,
@@ -246,6 +247,7 @@ impl Converter {
                 return Err(error);
             }
         }
+
         self.label_names = LabelNameCache::default();
         self.forget_times();
         let (mut output, written) = self.writer.take();
@@ -299,6 +301,7 @@ impl Converter {
             );
             self.info("target_info", "Target metadata", request, now)?;
         }
+
         if let Some(translator) = &self.name_rules.0 {
             request
                 .attributes
@@ -352,6 +355,7 @@ impl Converter {
             self.add(scope.attributes());
             self.info("otel_scope_info", "", request, now)?;
         }
+
         self.shared.truncate(RESOURCE_LABELS);
         if request.options.scope_labels {
             let owned = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -360,6 +364,7 @@ impl Converter {
                 self.share_scope_attributes(scope);
             }
         }
+
         scope
             .entries()
             .try_for_each(|metric| self.metric(request, Metric::new(metric)))
@@ -394,6 +399,7 @@ impl Converter {
         if !request.state.is_due(&self.labels) {
             return Ok(());
         }
+
         self.record_time(now);
         self.writer.sample(&self.labels, 1.0, now, None);
         if request.options.metadata {
@@ -425,6 +431,7 @@ impl Converter {
                 return Ok(());
             }
         };
+
         let counts = matches!(
             kind,
             Kind::Sum | Kind::Histogram | Kind::ExponentialHistogram
@@ -433,10 +440,12 @@ impl Converter {
             self.dropped.delta += points();
             return Ok(());
         }
+
         self.point_labels.set_name(&name);
         for point in metric.points().filter(|point| point.kind() == kind) {
             self.point(request, is_monotonic, &name, point)?;
         }
+
         if request.options.metadata && points() > 0 {
             self.writer.metadata(&Metadata {
                 family: &name,

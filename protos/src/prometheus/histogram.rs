@@ -83,6 +83,7 @@ pub(super) fn translate(client: &[u8], is_gauge: bool, out: &mut Vec<u8>) {
         write_double(out, 3, double(2));
         write_varint(out, 6, field::varint(client, 7));
     }
+
     for found in Fields::new(client) {
         let number = match found.number {
             5 => 4,
@@ -102,6 +103,7 @@ pub(super) fn translate(client: &[u8], is_gauge: bool, out: &mut Vec<u8>) {
             Value::Fixed32(_) | Value::Group(_) => {}
         }
     }
+
     if is_gauge {
         write_varint(out, 14, 3);
     }
@@ -144,19 +146,21 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
     let schema = unzigzag32(field::varint(encoded, 4));
     let zero_threshold = f64::from_bits(field::fixed64(encoded, 5));
     let is_float = Fields::new(encoded).any(|field| field.number == 2);
+
     let mut bucket_sum = BucketSum::default();
-    let positive = spans(encoded, 11)?;
-    let negative = spans(encoded, 8)?;
+    let positive = summarize_spans(encoded, 11)?;
+    let negative = summarize_spans(encoded, 8)?;
     let bounds = doubles(encoded, 16);
-    let have = if is_float { (13, 10) } else { (12, 9) };
-    let positive_buckets = bucket_sum.add(encoded, have.0, is_float)?;
-    let negative_buckets = bucket_sum.add(encoded, have.1, is_float)?;
+    let count_fields = if is_float { (13, 10) } else { (12, 9) };
+    let positive_buckets = bucket_sum.add(encoded, count_fields.0, is_float)?;
+    let negative_buckets = bucket_sum.add(encoded, count_fields.1, is_float)?;
     if positive.length != positive_buckets || negative.length != negative_buckets {
         return Err(HistogramError::Spans);
     }
     if positive_buckets + negative_buckets > BUCKETS_MAX {
         return Err(HistogramError::Buckets);
     }
+
     let zero = if is_float {
         f64::from_bits(field::fixed64(encoded, 7))
     } else {
@@ -186,7 +190,7 @@ struct SpanSummary {
     first: i32,
 }
 
-fn spans(encoded: &[u8], number: u32) -> Result<SpanSummary, HistogramError> {
+fn summarize_spans(encoded: &[u8], number: u32) -> Result<SpanSummary, HistogramError> {
     let mut spans = SpanSummary::default();
     for span in field::all(encoded, number) {
         let offset = unzigzag32(field::varint(span, 1));

@@ -244,7 +244,8 @@ impl LabelSet {
     /// duplicates.
     pub fn settle(&mut self) -> bool {
         self.sort();
-        let (text, before) = (&self.text, self.pairs.len());
+        let text = &self.text;
+        let before = self.pairs.len();
         self.pairs.dedup_by(|later, earlier| {
             let is_same = slice(text, &later.name) == slice(text, &earlier.name);
             if is_same {

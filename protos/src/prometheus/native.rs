@@ -30,21 +30,25 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
     if before == CUSTOM || before <= schema || schema < SCHEMA_MIN {
         return None;
     }
+
     let is_float = is_float(histogram);
     let mut out = Vec::with_capacity(histogram.len());
     for found in Fields::new(histogram).filter(|found| !matches!(found.number, 4 | 8..=13)) {
         out.extend_from_slice(found.raw);
     }
     write_varint(&mut out, 4, zigzag(i64::from(schema)));
-    let (mut side, mut packed) = (SpanBuffers::default(), Vec::new());
+
+    let mut side = SpanBuffers::default();
+    let mut packed = Vec::new();
     for numbers in [NEGATIVE, POSITIVE] {
         side.clear();
-        let (mut index, mut sum) = (0, 0u64);
+        let mut index = 0;
+        let mut sum = 0u64;
         for (fine, count) in buckets(histogram, numbers, is_float) {
             // A coarse bucket shares its upper bound with the last fine bucket in it.
             let at = ((fine - 1) >> (before - schema)) + 1;
             if at != index {
-                flush(&mut side, index, &mut sum);
+                flush_bucket(&mut side, index, &mut sum);
             }
             index = at;
             sum = if is_float {
@@ -53,13 +57,13 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
                 sum.wrapping_add(count)
             };
         }
-        flush(&mut side, index, &mut sum);
+        flush_bucket(&mut side, index, &mut sum);
         side.write(&mut out, &mut packed, numbers, is_float);
     }
     Some(out)
 }
 
-fn flush(side: &mut SpanBuffers, index: i64, sum: &mut u64) {
+fn flush_bucket(side: &mut SpanBuffers, index: i64, sum: &mut u64) {
     if *sum != 0 {
         side.add(index, std::mem::take(sum));
     }
@@ -94,6 +98,7 @@ pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut
     if last.is_some_and(|(_, last)| *last != count) {
         return false;
     }
+
     let all = || finite().map(|(_, count)| *count).chain([count]);
     let is_whole = |number: f64| number >= 0.0 && number.fract() == 0.0 && number < 2f64.powi(63);
     let is_float = !all().all(is_whole);
@@ -111,6 +116,7 @@ pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut
             (true, false) => side.add(index as i64, inside as u64),
         }
     }
+
     if is_float {
         write_double(out, 2, count)
     } else {

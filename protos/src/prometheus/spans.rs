@@ -65,11 +65,13 @@ impl SpanBuffers {
         if self.counts.is_empty() {
             return;
         }
+
         packed.clear();
         if is_float {
             packed.extend(self.counts.iter().flat_map(|bits| bits.to_le_bytes()));
             return write_bytes(out, counts, packed);
         }
+
         let mut last = 0;
         for count in &self.counts {
             varint::write(packed, zigzag(count.wrapping_sub(last) as i64));

@@ -20,15 +20,17 @@ const SERIES_BYTES: usize = 5;
 pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
     // Families of the selected and the unselected series.
-    let (mut names, mut others) = (HashSet::new(), HashSet::new());
+    let mut names = HashSet::new();
+    let mut others = HashSet::new();
     let has_metadata = field::all(body, 3).next().is_some();
     let mut item = 0;
+
     for series in field::all(body, 1) {
         let start = item;
         item += items_of(series);
-        let found = (start..item).filter(|item| wanted(*item)).count() as u64;
+        let selected = (start..item).filter(|item| wanted(*item)).count() as u64;
         let is_wanted = if item > start {
-            found > 0
+            selected > 0
         } else {
             // An exemplar-only series follows the preceding item.
             wanted(start.saturating_sub(1))
@@ -37,15 +39,17 @@ pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
             let families = if is_wanted { &mut names } else { &mut others };
             families.extend(families_of(name_of(series)));
         }
+
         if !is_wanted {
             continue;
         }
-        if found == item - start {
+        if selected == item - start {
             write_bytes(&mut out, 1, series)
         } else {
-            write_bytes(&mut out, 1, &part(series, start..item, &wanted))
+            write_bytes(&mut out, 1, &select_items(series, start..item, &wanted))
         }
     }
+
     for metadata in field::all(body, 3) {
         let family = field::text(metadata, 2);
         let is_alone = wanted(0) && !others.contains(family);
@@ -86,7 +90,7 @@ pub fn up_to(body: &[u8], latest: i64) -> Option<UpTo> {
 }
 
 /// Returns a series with only its wanted items. Exemplars stay with the last item.
-fn part(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<u8> {
+fn select_items(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<u8> {
     let mut part = Vec::with_capacity(series.len());
     let mut item = items.start;
     let has_last = wanted(items.end - 1);
@@ -110,7 +114,8 @@ fn part(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<
 /// possible. Metadata is not counted.
 pub fn split_points(body: &[u8], bytes_max: usize) -> Vec<u64> {
     let mut split_points = Vec::new();
-    let (mut item, mut bytes) = (0, 0);
+    let mut item = 0;
+    let mut bytes = 0;
     for series in field::all(body, 1) {
         let is_item = |field: &Field<'_>| matches!(field.number, 2 | 4);
         let all: usize = Fields::new(series)

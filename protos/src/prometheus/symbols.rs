@@ -9,7 +9,7 @@ use hashbrown::HashTable;
 #[derive(Clone, Debug, Default)]
 pub(super) struct SymbolTable {
     text: String,
-    places: Vec<Range<usize>>,
+    ranges: Vec<Range<usize>>,
     index: HashTable<u32>,
     /// Randomly seeded, so that crafted labels cannot cause hash collisions.
     hasher: RandomState,
@@ -19,35 +19,38 @@ impl SymbolTable {
     /// Removes all symbols except the empty string at index 0.
     pub(super) fn clear(&mut self) {
         self.text.clear();
-        self.places.clear();
+        self.ranges.clear();
         self.index.clear();
-        self.places.push(0..0);
+        self.ranges.push(0..0);
     }
 
     /// Interns a string and returns its index.
-    pub(super) fn place(&mut self, text: &str) -> u32 {
+    pub(super) fn intern(&mut self, text: &str) -> u32 {
         if text.is_empty() {
             return 0;
         }
         let hash = self.hasher.hash_one(text);
-        let at = |place: u32| &self.text[self.places[place as usize].clone()];
-        if let Some(place) = self.index.find(hash, |place| at(*place) == text) {
-            return *place;
+        let text_at = |symbol: u32| &self.text[self.ranges[symbol as usize].clone()];
+        if let Some(symbol) = self.index.find(hash, |symbol| text_at(*symbol) == text) {
+            return *symbol;
         }
-        let place = self.places.len() as u32;
+
+        let symbol = self.ranges.len() as u32;
         let start = self.text.len();
         self.text.push_str(text);
-        self.places.push(start..self.text.len());
-        let (text, places, hasher) = (&self.text, &self.places, &self.hasher);
-        self.index.insert_unique(hash, place, |place| {
-            hasher.hash_one(&text[places[*place as usize].clone()])
+        self.ranges.push(start..self.text.len());
+        let text = &self.text;
+        let ranges = &self.ranges;
+        let hasher = &self.hasher;
+        self.index.insert_unique(hash, symbol, |symbol| {
+            hasher.hash_one(&text[ranges[*symbol as usize].clone()])
         });
-        place
+        symbol
     }
 
     /// Iterates over the symbols in index order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.places.iter().map(|place| &self.text[place.clone()])
+        self.ranges.iter().map(|range| &self.text[range.clone()])
     }
 }
 
@@ -60,10 +63,10 @@ mod tests {
         let mut symbols = SymbolTable::default();
         for _ in 0..2 {
             symbols.clear();
-            let places: Vec<u32> = ["a", "", "b", "a"].map(|text| symbols.place(text)).into();
-            assert_eq!(places, [1, 0, 2, 1]);
+            let interned: Vec<u32> = ["a", "", "b", "a"].map(|text| symbols.intern(text)).into();
+            assert_eq!(interned, [1, 0, 2, 1]);
             for number in 0..1000 {
-                assert_eq!(symbols.place(&number.to_string()), number + 3);
+                assert_eq!(symbols.intern(&number.to_string()), number + 3);
             }
             assert_eq!(
                 symbols.iter().take(4).collect::<Vec<_>>(),

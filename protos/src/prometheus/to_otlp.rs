@@ -132,22 +132,22 @@ struct SeriesKey<'a> {
 }
 
 impl<'a> SeriesKey<'a> {
-    fn of(labels: Labels<'a>) -> Self {
-        let mut place = Self::default();
+    fn from_labels(labels: Labels<'a>) -> Self {
+        let mut key = Self::default();
         for (name, value) in labels.iter() {
             match name {
-                NAME => place.name = value,
-                "job" => place.job = value,
-                "instance" => place.instance = value,
+                NAME => key.name = value,
+                "job" => key.job = value,
+                "instance" => key.instance = value,
                 _ => {
                     let part = SCOPE_LABELS.iter().position(|label| *label == name);
                     if let Some(part) = part {
-                        place.scope[part] = value;
+                        key.scope[part] = value;
                     }
                 }
             }
         }
-        place
+        key
     }
 }
 
@@ -158,8 +158,8 @@ impl<'a> ConversionState<'a> {
         let request_metadata: &'a Families = self.request_metadata;
         origin
             .families
-            .of(name)
-            .or_else(|| request_metadata.of(name))
+            .find_for_series(name)
+            .or_else(|| request_metadata.find_for_series(name))
     }
 
     /// Collects start times from `_created` series.
@@ -171,7 +171,7 @@ impl<'a> ConversionState<'a> {
                 continue;
             };
             if let Some(sample) = series.samples().last().filter(|last| !is_stale(last.value)) {
-                let key = (stem, group::attributes(labels, OtlpType::Gauge));
+                let key = (stem, group::encode_attributes(labels, OtlpType::Gauge));
                 self.created.insert(key, (sample.value * 1000.0) as i64);
             }
         }
@@ -187,44 +187,47 @@ impl<'a> ConversionState<'a> {
 
     fn series(&mut self, series: SeriesView<'a>) {
         let labels = series.labels();
-        let place = SeriesKey::of(labels);
-        if place.name.is_empty() {
+        let key = SeriesKey::from_labels(labels);
+        if key.name.is_empty() {
             self.dropped.unnamed += series.items();
             return;
         }
-        let resource = self.resource(place);
-        match place.name {
+
+        let resource = self.resource(key);
+        match key.name {
             "target_info" => return self.resources[resource].add_info(labels),
             "otel_scope_info" => {
-                return self.resources[resource].add_scope_info(place.scope, labels);
+                return self.resources[resource].add_scope_info(key.scope, labels);
             }
             name if self.created_stem(name).is_some() => return,
             _ => {}
         }
-        let known = self.family_of(place.name);
+
+        let known = self.family_of(key.name);
         for histogram in series.histograms() {
-            let family = self.family(resource, place, known, OtlpType::of_native(histogram));
+            let family = self.family(resource, key, known, OtlpType::from_native(histogram));
             family.native(series, histogram);
         }
+
         let mut exemplars = Some(series);
         for sample in series.samples() {
             let kind = known.map_or(MetricKind::Unknown, |(_, family)| family.kind);
             let is_native = kind == MetricKind::Histogram
                 && is_stale(sample.value)
-                && known.is_some_and(|(family, _)| family == place.name);
-            let created = self.created_of(place.name, labels);
+                && known.is_some_and(|(family, _)| family == key.name);
+            let created = self.created_of(key.name, labels);
             let form = if is_native {
                 OtlpType::Exponential
             } else {
-                OtlpType::of(kind)
+                OtlpType::from_kind(kind)
             };
-            let family = self.family(resource, place, known, form);
-            let is_taken = if is_native {
+            let family = self.family(resource, key, known, form);
+            let is_accepted = if is_native {
                 family.end_native(labels, sample.timestamp)
             } else {
-                family.sample(labels, place.name, sample, created, exemplars.take())
+                family.sample(labels, key.name, sample, created, exemplars.take())
             };
-            self.dropped.incomplete += u64::from(!is_taken);
+            self.dropped.incomplete += u64::from(!is_accepted);
         }
     }
 
@@ -233,24 +236,25 @@ impl<'a> ConversionState<'a> {
             return 0;
         }
         let key = (
-            super::families::stem(name),
-            group::attributes(labels, OtlpType::Gauge),
+            super::families::strip_type_suffix(name),
+            group::encode_attributes(labels, OtlpType::Gauge),
         );
         let created = self.created.get(&key).or_else(|| {
-            let without = group::attributes(labels, OtlpType::Histogram);
+            let without = group::encode_attributes(labels, OtlpType::Histogram);
             self.created.get(&(key.0, without))
         });
         created.copied().unwrap_or_default()
     }
 
     /// Returns the index of a series' resource.
-    fn resource(&mut self, place: SeriesKey<'a>) -> usize {
+    fn resource(&mut self, key: SeriesKey<'a>) -> usize {
         let origin: &'a Origin = self.origin;
         let or = |value: &'a str, name: &str| match value {
             "" => origin.label(name),
             value => value,
         };
-        let (job, instance) = (or(place.job, "job"), or(place.instance, "instance"));
+        let job = or(key.job, "job");
+        let instance = or(key.instance, "instance");
         // Most requests come from one target.
         if let Some(last) = self.resources.last()
             && last.is(job, instance)
@@ -267,18 +271,18 @@ impl<'a> ConversionState<'a> {
     fn family(
         &mut self,
         resource: usize,
-        place: SeriesKey<'a>,
+        key: SeriesKey<'a>,
         known: Option<(&'a str, &'a super::Family)>,
         form: OtlpType,
     ) -> &mut FamilyBuilder<'a> {
         let name = match form {
             // Each series name becomes its own metric.
-            OtlpType::Gauge => place.name,
-            _ => known.map_or(place.name, |(family, _)| family),
+            OtlpType::Gauge => key.name,
+            _ => known.map_or(key.name, |(family, _)| family),
         };
         let known = known.map(|(_, family)| family);
         self.resources[resource]
-            .scope(place.scope)
+            .scope(key.scope)
             .family(name, form, known)
     }
 }

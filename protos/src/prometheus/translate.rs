@@ -37,6 +37,7 @@ impl Translator {
         let body = joined.as_deref().unwrap_or(body);
         self.symbols.clear();
         self.series.clear();
+
         let families = self.families(body);
         for series in field::all(body, 1) {
             match self.encode(series, |_| true) {
@@ -52,6 +53,7 @@ impl Translator {
             }
             self.finish(series, &families);
         }
+
         let mut request = Vec::with_capacity(self.series.len() * 2);
         for symbol in self.symbols.iter() {
             write_bytes(&mut request, 4, symbol.as_bytes());
@@ -63,7 +65,8 @@ impl Translator {
     /// Encodes the wanted fields of a series. Returns whether it has samples and whether it has
     /// histograms.
     fn encode(&mut self, series: &[u8], is_wanted: impl Fn(u32) -> bool) -> (bool, bool) {
-        let (mut has_samples, mut has_histograms) = (false, false);
+        let mut has_samples = false;
+        let mut has_histograms = false;
         self.one.clear();
         self.labels(series);
         for field in Fields::new(series).filter(|field| is_wanted(field.number)) {
@@ -99,8 +102,8 @@ impl Translator {
             .map(|metadata| {
                 let mut encoded = Vec::new();
                 write_varint(&mut encoded, 1, field::varint(metadata, 1));
-                let help = self.symbols.place(field::text(metadata, 4));
-                let unit = self.symbols.place(field::text(metadata, 5));
+                let help = self.symbols.intern(field::text(metadata, 4));
+                let unit = self.symbols.intern(field::text(metadata, 5));
                 write_varint(&mut encoded, 3, help.into());
                 write_varint(&mut encoded, 4, unit.into());
                 (field::text(metadata, 2), encoded)
@@ -112,8 +115,8 @@ impl Translator {
         self.refs.clear();
         for (name, value) in field::all(series, 1).filter_map(pair) {
             for text in [name, value] {
-                let place = self.symbols.place(text);
-                varint::write(&mut self.refs, place.into());
+                let symbol = self.symbols.intern(text);
+                varint::write(&mut self.refs, symbol.into());
             }
         }
         write_bytes(&mut self.one, 1, &self.refs);
@@ -123,8 +126,8 @@ impl Translator {
         self.refs.clear();
         for (name, value) in field::all(exemplar, 1).filter_map(pair) {
             for text in [name, value] {
-                let place = self.symbols.place(text);
-                varint::write(&mut self.refs, place.into());
+                let symbol = self.symbols.intern(text);
+                varint::write(&mut self.refs, symbol.into());
             }
         }
         let mut encoded = Vec::with_capacity(self.refs.len() + 24);
@@ -171,6 +174,6 @@ pub(super) fn family_name(name: &str, kind: MetricKind) -> &str {
 }
 
 /// Formats encoded labels for messages.
-pub(super) fn render(labels: &[u8]) -> String {
+pub(super) fn format_labels(labels: &[u8]) -> String {
     Labels::new(labels).to_string()
 }

@@ -118,7 +118,8 @@ impl<'a> SeriesView<'a> {
 
     /// Returns its counts and its latest sample timestamp in Unix milliseconds, if any.
     pub fn survey(self) -> (Written, Option<i64>) {
-        let (mut written, mut latest) = (Written::default(), None);
+        let mut written = Written::default();
+        let mut latest = None;
         for field in Fields::new(self.after_labels()) {
             let time = match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {

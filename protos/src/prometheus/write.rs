@@ -127,7 +127,9 @@ impl SeriesWriter {
     pub fn copy(&mut self, labels: &[u8], series: SeriesView<'_>, parts: Parts) {
         self.series.clear();
         self.series.extend_from_slice(labels);
-        let (mut written, mut had_items) = (Written::default(), false);
+        let mut written = Written::default();
+        let mut had_items = false;
+
         for field in Fields::new(&series.message[labels_len(series.message)..]) {
             had_items |= matches!(field.number, 2 | 4);
             let starts = written.starts;
@@ -150,6 +152,7 @@ impl SeriesWriter {
                 self.series.extend_from_slice(field.raw);
                 continue;
             }
+
             written.starts = starts;
             let fields = Fields::new(field.value.bytes().unwrap_or_default());
             let others = fields.filter(|field| field.number != start_number);
@@ -157,6 +160,7 @@ impl SeriesWriter {
             others.for_each(|field| self.sample.extend_from_slice(field.raw));
             write_bytes(&mut self.series, field.number, &self.sample);
         }
+
         let is_emptied = had_items && written.items() == 0;
         if !is_emptied && written != Written::default() {
             write_bytes(&mut self.out, 1, &self.series);

@@ -138,6 +138,7 @@ fn by_key<R: Flattener + PartialEq + Clone + Debug>(
     let key = |leaf: &[u8]| leaf.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 3;
     let parts = split(signal, &body, grain, key);
     prop_assert!(parts.is_sorted_by(|one, next| one.bucket < next.bucket));
+
     // The expected parts are built from single-leaf requests.
     let mut expected = vec![Vec::new(); 3];
     for part in split(signal, &body, grain, {
@@ -155,6 +156,7 @@ fn by_key<R: Flattener + PartialEq + Clone + Debug>(
         let items = R::decode(&part.body[..]).unwrap().flat();
         expected[found.unwrap() as usize].extend(items);
     }
+
     let whole: Vec<R> = items(signal, &parts)?;
     let in_order: Vec<R> = expected.into_iter().flatten().collect();
     prop_assert_eq!(&whole, &in_order);

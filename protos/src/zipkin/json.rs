@@ -13,16 +13,16 @@ use crate::{
 type Result<T> = std::result::Result<T, FormatError>;
 
 /// Passes each v2 span, or the reason why it is invalid, to `handle`.
-pub(super) fn v2(
+pub(super) fn read_v2(
     body: &[u8],
     elements: &mut ElementCounter,
     handle: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
-    each_span(body, elements, span, handle)
+    each_span(body, elements, read_span, handle)
 }
 
 /// Passes each v1 span, or the reason why it is invalid, to `handle`.
-pub(super) fn v1(
+pub(super) fn read_v1(
     body: &[u8],
     elements: &mut ElementCounter,
     handle: impl FnMut(Result<V1Span>) -> Result<()>,
@@ -38,7 +38,7 @@ fn each_span<S>(
 ) -> Result<()> {
     let text = crate::lenient::decode_utf8(body);
     let mut parser = JsonParser::new(text.as_bytes())?;
-    list(&mut parser, |parser| {
+    read_list(&mut parser, |parser| {
         let start = parser.clone();
         elements.release();
         let span = parse(parser, elements);
@@ -52,7 +52,7 @@ fn each_span<S>(
     Ok(parser.end()?)
 }
 
-fn list(
+fn read_list(
     parser: &mut JsonParser<'_>,
     mut take: impl FnMut(&mut JsonParser<'_>) -> Result<()>,
 ) -> Result<()> {
@@ -69,7 +69,7 @@ fn list(
 }
 
 /// Reads an object, skipping null members. `take` returns whether it consumed the value.
-fn object<'a>(
+fn read_object<'a>(
     parser: &mut JsonParser<'a>,
     mut take: impl FnMut(&mut JsonParser<'a>, &str) -> Result<bool>,
 ) -> Result<()> {
@@ -88,7 +88,7 @@ fn object<'a>(
 }
 
 /// Reads a string, number or boolean as a string.
-fn text<'a>(parser: &mut JsonParser<'a>) -> Result<Cow<'a, str>> {
+fn read_text<'a>(parser: &mut JsonParser<'a>) -> Result<Cow<'a, str>> {
     if parser.peek() == Some(b'"') {
         return Ok(parser.string()?);
     }
@@ -104,8 +104,8 @@ fn text<'a>(parser: &mut JsonParser<'a>) -> Result<Cow<'a, str>> {
     clippy::cast_sign_loss,
     reason = "float casts saturate"
 )]
-fn number(parser: &mut JsonParser<'_>) -> Result<u64> {
-    let text = text(parser)?;
+fn read_number(parser: &mut JsonParser<'_>) -> Result<u64> {
+    let text = read_text(parser)?;
     let number = text
         .parse()
         .or_else(|_| text.parse::<f64>().map(|number| number as u64));
@@ -113,7 +113,7 @@ fn number(parser: &mut JsonParser<'_>) -> Result<u64> {
 }
 
 /// Parses a hexadecimal ID, padding it with leading zeros.
-pub(super) fn id(text: &str, bytes: usize) -> Option<Vec<u8>> {
+pub(super) fn parse_id(text: &str, bytes: usize) -> Option<Vec<u8>> {
     if text.is_empty() || text.len() > 2 * bytes {
         return None;
     }
@@ -125,39 +125,40 @@ pub(super) fn id(text: &str, bytes: usize) -> Option<Vec<u8>> {
 
 fn read_id(parser: &mut JsonParser<'_>, bytes: usize) -> Result<Vec<u8>> {
     parser.peek();
-    let wrong = parser.error(Problem::Hex);
+    let invalid = parser.error(Problem::Hex);
     let text = parser.string()?;
     // An empty ID means absent.
     if text.is_empty() {
         Ok(Vec::new())
     } else {
-        id(&text, bytes).ok_or_else(|| wrong.into())
+        parse_id(&text, bytes).ok_or_else(|| invalid.into())
     }
 }
 
-fn span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<ZipkinSpan> {
+fn read_span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
-    object(parser, |parser, key| {
+    read_object(parser, |parser, key| {
         match key {
             "traceId" => span.trace_id = read_id(parser, 16)?,
             "id" => span.id = read_id(parser, 8)?,
             "parentId" => span.parent_id = read_id(parser, 8)?,
-            "name" => span.name = text(parser)?.into_owned(),
-            "kind" => span.kind = kind(&text(parser)?),
-            "timestamp" => span.timestamp = number(parser)?,
-            "duration" => span.duration = number(parser)?,
-            "localEndpoint" => span.local = endpoint(parser)?,
-            "remoteEndpoint" => span.remote = endpoint(parser)?,
-            "annotations" => list(parser, |parser| {
+            "name" => span.name = read_text(parser)?.into_owned(),
+            "kind" => span.kind = parse_kind(&read_text(parser)?),
+            "timestamp" => span.timestamp = read_number(parser)?,
+            "duration" => span.duration = read_number(parser)?,
+            "localEndpoint" => span.local = read_endpoint(parser)?,
+            "remoteEndpoint" => span.remote = read_endpoint(parser)?,
+            "annotations" => read_list(parser, |parser| {
                 elements.count()?;
-                let annotation = annotation(parser)?;
+                let annotation = read_annotation(parser)?;
                 span.annotations.push((annotation.0, annotation.1));
                 Ok(())
             })?,
-            "tags" => object(parser, |parser, key| {
+            "tags" => read_object(parser, |parser, key| {
                 elements.count()?;
-                span.tags.push((key.to_owned(), text(parser)?.into_owned()));
+                span.tags
+                    .push((key.to_owned(), read_text(parser)?.into_owned()));
                 Ok(true)
             })?,
             _ => return Ok(false),
@@ -167,7 +168,7 @@ fn span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<Zi
     Ok(span)
 }
 
-fn kind(name: &str) -> SpanKind {
+fn parse_kind(name: &str) -> SpanKind {
     match name {
         "CLIENT" => SpanKind::Client,
         "SERVER" => SpanKind::Server,
@@ -177,15 +178,15 @@ fn kind(name: &str) -> SpanKind {
     }
 }
 
-fn endpoint(parser: &mut JsonParser<'_>) -> Result<ZipkinEndpoint> {
+fn read_endpoint(parser: &mut JsonParser<'_>) -> Result<ZipkinEndpoint> {
     let mut endpoint = ZipkinEndpoint::default();
-    object(parser, |parser, key| {
+    read_object(parser, |parser, key| {
         match key {
-            "serviceName" => endpoint.service = text(parser)?.into_owned(),
-            "ipv4" => endpoint.ipv4 = address(parser)?,
-            "ipv6" => endpoint.ipv6 = address(parser)?,
+            "serviceName" => endpoint.service = read_text(parser)?.into_owned(),
+            "ipv4" => endpoint.ipv4 = read_address(parser)?,
+            "ipv6" => endpoint.ipv6 = read_address(parser)?,
             // Some clients send large ports as negative numbers.
-            "port" => endpoint.port = text(parser)?.parse().unwrap_or(0),
+            "port" => endpoint.port = read_text(parser)?.parse().unwrap_or(0),
             _ => return Ok(false),
         }
         Ok(true)
@@ -193,18 +194,20 @@ fn endpoint(parser: &mut JsonParser<'_>) -> Result<ZipkinEndpoint> {
     Ok(endpoint)
 }
 
-fn address(parser: &mut JsonParser<'_>) -> Result<Option<IpAddr>> {
-    Ok(text(parser)?.parse().ok())
+fn read_address(parser: &mut JsonParser<'_>) -> Result<Option<IpAddr>> {
+    Ok(read_text(parser)?.parse().ok())
 }
 
 /// Reads an annotation's time, value and endpoint.
-fn annotation(parser: &mut JsonParser<'_>) -> Result<(u64, String, ZipkinEndpoint)> {
-    let (mut time, mut value, mut host) = (0, String::new(), ZipkinEndpoint::default());
-    object(parser, |parser, key| {
+fn read_annotation(parser: &mut JsonParser<'_>) -> Result<(u64, String, ZipkinEndpoint)> {
+    let mut time = 0;
+    let mut value = String::new();
+    let mut host = ZipkinEndpoint::default();
+    read_object(parser, |parser, key| {
         match key {
-            "timestamp" => time = number(parser)?,
-            "value" => value = text(parser)?.into_owned(),
-            "endpoint" => host = endpoint(parser)?,
+            "timestamp" => time = read_number(parser)?,
+            "value" => value = read_text(parser)?.into_owned(),
+            "endpoint" => host = read_endpoint(parser)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -215,22 +218,22 @@ fn annotation(parser: &mut JsonParser<'_>) -> Result<(u64, String, ZipkinEndpoin
 fn v1_span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result<V1Span> {
     elements.count()?;
     let mut span = V1Span::default();
-    object(parser, |parser, key| {
+    read_object(parser, |parser, key| {
         match key {
             "traceId" => span.trace_id = read_id(parser, 16)?,
             "id" => span.id = read_id(parser, 8)?,
             "parentId" => span.parent_id = read_id(parser, 8)?,
-            "name" => span.name = text(parser)?.into_owned(),
-            "timestamp" => span.timestamp = number(parser)?,
-            "duration" => span.duration = number(parser)?,
-            "annotations" => list(parser, |parser| {
+            "name" => span.name = read_text(parser)?.into_owned(),
+            "timestamp" => span.timestamp = read_number(parser)?,
+            "duration" => span.duration = read_number(parser)?,
+            "annotations" => read_list(parser, |parser| {
                 elements.count()?;
-                span.annotations.push(annotation(parser)?);
+                span.annotations.push(read_annotation(parser)?);
                 Ok(())
             })?,
-            "binaryAnnotations" => list(parser, |parser| {
+            "binaryAnnotations" => read_list(parser, |parser| {
                 elements.count()?;
-                span.tags.push(tag(parser)?);
+                span.tags.push(read_tag(parser)?);
                 Ok(())
             })?,
             _ => return Ok(false),
@@ -240,13 +243,15 @@ fn v1_span(parser: &mut JsonParser<'_>, elements: &mut ElementCounter) -> Result
     Ok(span)
 }
 
-fn tag(parser: &mut JsonParser<'_>) -> Result<(String, Value, ZipkinEndpoint)> {
-    let (mut name, mut value, mut host) = (String::new(), String::new(), ZipkinEndpoint::default());
-    object(parser, |parser, key| {
+fn read_tag(parser: &mut JsonParser<'_>) -> Result<(String, Value, ZipkinEndpoint)> {
+    let mut name = String::new();
+    let mut value = String::new();
+    let mut host = ZipkinEndpoint::default();
+    read_object(parser, |parser, key| {
         match key {
-            "key" => name = text(parser)?.into_owned(),
-            "value" => value = text(parser)?.into_owned(),
-            "endpoint" => host = endpoint(parser)?,
+            "key" => name = read_text(parser)?.into_owned(),
+            "value" => value = read_text(parser)?.into_owned(),
+            "endpoint" => host = read_endpoint(parser)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -258,13 +263,13 @@ fn tag(parser: &mut JsonParser<'_>) -> Result<(String, Value, ZipkinEndpoint)> {
 pub(super) fn attributes(json: &str) -> Option<AttributeMap> {
     let mut parser = JsonParser::new(json.as_bytes()).ok()?;
     let mut pairs = Vec::new();
-    let read = object(&mut parser, |parser, key| {
+    let read = read_object(&mut parser, |parser, key| {
         let value = match parser.peek() {
             Some(b'"') => Value::StringValue(parser.string()?.into_owned()),
             Some(b'{' | b'[') => return Ok(false),
             _ => match parser.bool()? {
                 Some(value) => Value::BoolValue(value),
-                None => numeric(parser.number()?),
+                None => numeric_value(parser.number()?),
             },
         };
         pairs.push((key.to_owned(), value));
@@ -277,7 +282,7 @@ pub(super) fn attributes(json: &str) -> Option<AttributeMap> {
 
 /// Integral numbers become integers regardless of notation.
 #[expect(clippy::cast_possible_truncation, reason = "it has no fraction")]
-fn numeric(text: &str) -> Value {
+fn numeric_value(text: &str) -> Value {
     let number: f64 = text.parse().unwrap_or_default();
     match text.parse() {
         Ok(whole) => Value::IntValue(whole),

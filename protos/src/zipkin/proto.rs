@@ -13,7 +13,7 @@ use crate::{
 type Result<T> = std::result::Result<T, FormatError>;
 
 /// Passes each span, or the reason why it is invalid, to `take`.
-pub(super) fn v2(
+pub(super) fn read_v2(
     body: &[u8],
     elements: &mut ElementCounter,
     mut take: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
@@ -22,17 +22,17 @@ pub(super) fn v2(
     for field in fields.by_ref() {
         if let (1, Value::Bytes(message)) = (field.number, field.value) {
             elements.release();
-            take(span(message, elements))?;
+            take(read_span(message, elements))?;
         }
     }
     Ok(fields.finish()?)
 }
 
-fn text(bytes: &[u8]) -> String {
+fn decode_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
+fn read_span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
     let mut fields = Fields::new(message);
@@ -54,31 +54,32 @@ fn span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
                     _ => SpanKind::Unspecified,
                 }
             }
-            (5, Value::Bytes(name)) => span.name = text(name),
+            (5, Value::Bytes(name)) => span.name = decode_text(name),
             (6, Value::Fixed64(time)) => span.timestamp = time,
             (7, Value::Varint(duration)) => span.duration = duration,
-            (8, Value::Bytes(message)) => span.local = endpoint(message),
-            (9, Value::Bytes(message)) => span.remote = endpoint(message),
+            (8, Value::Bytes(message)) => span.local = read_endpoint(message),
+            (9, Value::Bytes(message)) => span.remote = read_endpoint(message),
             (10, Value::Bytes(message)) => {
                 elements.count()?;
-                span.annotations.push(annotation(message));
+                span.annotations.push(read_annotation(message));
             }
             (11, Value::Bytes(message)) => {
                 elements.count()?;
-                span.tags.push(tag(message));
+                span.tags.push(read_tag(message));
             }
             _ => {}
         }
     }
+
     fields.finish()?;
     Ok(span)
 }
 
-fn endpoint(message: &[u8]) -> ZipkinEndpoint {
+fn read_endpoint(message: &[u8]) -> ZipkinEndpoint {
     let mut endpoint = ZipkinEndpoint::default();
     for field in Fields::new(message) {
         match (field.number, field.value) {
-            (1, Value::Bytes(name)) => endpoint.service = text(name),
+            (1, Value::Bytes(name)) => endpoint.service = decode_text(name),
             (2, Value::Bytes(ip)) => endpoint.ipv4 = <[u8; 4]>::try_from(ip).ok().map(IpAddr::from),
             (3, Value::Bytes(ip)) => {
                 endpoint.ipv6 = <[u8; 16]>::try_from(ip).ok().map(IpAddr::from)
@@ -90,24 +91,24 @@ fn endpoint(message: &[u8]) -> ZipkinEndpoint {
     endpoint
 }
 
-fn annotation(message: &[u8]) -> (u64, String) {
+fn read_annotation(message: &[u8]) -> (u64, String) {
     let mut annotation = (0, String::new());
     for field in Fields::new(message) {
         match (field.number, field.value) {
             (1, Value::Fixed64(time)) => annotation.0 = time,
-            (2, Value::Bytes(value)) => annotation.1 = text(value),
+            (2, Value::Bytes(value)) => annotation.1 = decode_text(value),
             _ => {}
         }
     }
     annotation
 }
 
-fn tag(message: &[u8]) -> (String, String) {
+fn read_tag(message: &[u8]) -> (String, String) {
     let mut tag = (String::new(), String::new());
     for field in Fields::new(message) {
         match (field.number, field.value) {
-            (1, Value::Bytes(key)) => tag.0 = text(key),
-            (2, Value::Bytes(value)) => tag.1 = text(value),
+            (1, Value::Bytes(key)) => tag.0 = decode_text(key),
+            (2, Value::Bytes(value)) => tag.1 = decode_text(value),
             _ => {}
         }
     }

@@ -89,7 +89,7 @@ const NAMES: &[&str] = &[
 ];
 
 /// Whether a tag is a resource attribute.
-pub(super) fn has(name: &str) -> bool {
+pub(super) fn is_resource_tag(name: &str) -> bool {
     NAMES.binary_search(&name).is_ok()
 }
 
@@ -100,6 +100,6 @@ mod tests {
     #[test]
     fn names_are_found() {
         assert!(NAMES.is_sorted());
-        assert!(has("service.version") && !has("http.method"));
+        assert!(is_resource_tag("service.version") && !is_resource_tag("http.method"));
     }
 }

@@ -16,8 +16,8 @@ fn translate(format: Format, body: &[u8], options: Options) -> Json {
 }
 
 /// Returns the attributes of an OTLP JSON object as a map.
-fn attributes(of: &Json) -> Json {
-    let list = of["attributes"].as_array().into_iter().flatten();
+fn attributes(owner: &Json) -> Json {
+    let list = owner["attributes"].as_array().into_iter().flatten();
     let pairs = list.map(|pair| {
         (
             pair["key"].as_str().unwrap().to_owned(),
@@ -27,7 +27,7 @@ fn attributes(of: &Json) -> Json {
     pairs.collect::<serde_json::Map<_, _>>().into()
 }
 
-fn span(request: &Json) -> &Json {
+fn first_span(request: &Json) -> &Json {
     &request["resourceSpans"][0]["scopeSpans"][0]["spans"][0]
 }
 
@@ -60,7 +60,8 @@ fn v2_span_is_fully_translated() {
         resource["scopeSpans"][0]["scope"],
         json!({"name": "lib", "version": "1"})
     );
-    let span = span(&request);
+
+    let span = first_span(&request);
     assert_eq!(
         attributes(span),
         json!({
@@ -84,6 +85,7 @@ fn v2_span_is_fully_translated() {
     ] {
         assert_eq!(span[field], expected, "{field}");
     }
+
     let names = span["events"]
         .as_array()
         .unwrap()
@@ -103,15 +105,19 @@ fn v2_span_is_fully_translated() {
 
 #[test]
 fn any_error_tag_sets_error_status() {
-    for (error, kept) in [
+    for (error, remaining) in [
         ("true", json!({})),
         ("no route", json!({"error": {"stringValue": "no route"}})),
         ("", json!({"error": {"stringValue": ""}})),
     ] {
         let body = json!([{"traceId": "1", "id": "2", "timestamp": 1, "tags": {"error": error}}]);
         let request = translate(Format::V2Json, body.to_string().as_bytes(), OPTIONS);
-        assert_eq!(span(&request)["status"], json!({"code": 2}), "{error:?}");
-        assert_eq!(attributes(span(&request)), kept, "{error:?}");
+        assert_eq!(
+            first_span(&request)["status"],
+            json!({"code": 2}),
+            "{error:?}"
+        );
+        assert_eq!(attributes(first_span(&request)), remaining, "{error:?}");
     }
 }
 
@@ -125,7 +131,7 @@ fn string_tags_are_parsed_when_enabled() {
         {"a": "-12", "b": "1.5", "c": "true", "d": "1.", "e": "", "f": "99999999999999999999"}}]"#;
     let request = translate(Format::V2Json, body.as_bytes(), typed);
     assert_eq!(
-        attributes(span(&request)),
+        attributes(first_span(&request)),
         json!({
             "a": {"intValue": "-12"},
             "b": {"doubleValue": 1.5},
@@ -136,7 +142,7 @@ fn string_tags_are_parsed_when_enabled() {
             "otel.zipkin.absentField.startTime": {"boolValue": true},
         })
     );
-    assert_eq!(span(&request)["traceId"], format!("{:032x}", 1));
+    assert_eq!(first_span(&request)["traceId"], format!("{:032x}", 1));
 }
 
 #[test]
@@ -205,6 +211,7 @@ fn v1_span_is_derived_from_annotations() {
             {"key": "sa", "value": true}, {"key": "lc", "value": "part"}
         ]
     }, {"traceId": "0ed2e63cbe71f5a8", "id": "1", "binaryAnnotations": [{"key": "lc", "value": "part"}]}]"#;
+
     let request = translate(Format::V1Json, body.as_bytes(), OPTIONS);
     let resources = request["resourceSpans"].as_array().unwrap();
     assert_eq!(
@@ -215,7 +222,8 @@ fn v1_span_is_derived_from_annotations() {
             "port": {"stringValue": "80"},
         })
     );
-    let first = span(&request);
+
+    let first = first_span(&request);
     assert_eq!(
         attributes(first),
         json!({
@@ -233,6 +241,7 @@ fn v1_span_is_derived_from_annotations() {
         first["events"],
         json!([{"timeUnixNano": "6000", "name": "half"}])
     );
+
     assert_eq!(
         attributes(&resources[1]["resource"]),
         json!({"service.name": {"stringValue": "part"}})
@@ -282,12 +291,13 @@ fn thrift_is_read() {
         vec![0],
     ];
     let body = [&[12, 0, 0, 0, 1][..], &span_bytes.concat()].concat();
+
     let request = translate(Format::V1Thrift, &body, OPTIONS);
     assert_eq!(
         attributes(&request["resourceSpans"][0]["resource"])["port"],
         json!({"stringValue": "50000"})
     );
-    let span = span(&request);
+    let span = first_span(&request);
     assert_eq!(attributes(span), json!({"n": {"intValue": "5"}}));
     assert_eq!(
         (&span["kind"], &span["endTimeUnixNano"]),
@@ -297,7 +307,7 @@ fn thrift_is_read() {
 
 #[test]
 fn malformed_body_is_rejected_with_offset() {
-    for (body, why) in [
+    for (body, message) in [
         ("{}", "wrong type, expected an array at byte 0"),
         (
             r#"[{"traceId": "xyz"}]"#,
@@ -309,7 +319,7 @@ fn malformed_body_is_rejected_with_offset() {
         ),
     ] {
         let error = to_otlp(Format::V2Json, body.as_bytes(), OPTIONS, &Budget::default());
-        assert_eq!(error.unwrap_err().to_string(), why, "{body}");
+        assert_eq!(error.unwrap_err().to_string(), message, "{body}");
     }
     let small = Budget {
         elements: 3,

@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use super::{NO_START, Options, ZipkinEndpoint, nanoseconds, typed};
+use super::{NO_START, Options, ZipkinEndpoint, infer_type, to_nanoseconds};
 use crate::{
     thrift::{Protocol, ThriftReader, ThriftType},
     translate::{
@@ -39,7 +39,7 @@ pub(super) struct V1Span {
     pub(super) tags: Vec<(String, Value, ZipkinEndpoint)>,
 }
 
-fn kind(annotation: &str) -> Option<SpanKind> {
+fn annotation_kind(annotation: &str) -> Option<SpanKind> {
     Some(match annotation {
         "cs" | "cr" => SpanKind::Client,
         "ss" | "sr" => SpanKind::Server,
@@ -56,22 +56,24 @@ impl V1Span {
         options: Options,
     ) -> Result<(), FormatError> {
         self.annotations.retain(|(_, value, _)| !value.is_empty());
-        let resource = resource(&self.endpoint());
+        let resource = endpoint_resource(&self.endpoint());
         let kinds = self
             .annotations
             .iter()
-            .filter_map(|(_, value, _)| kind(value));
+            .filter_map(|(_, value, _)| annotation_kind(value));
         let kind_of_span = kinds.clone().next().unwrap_or_default();
         let (start, end) = self.times();
+
         let events = self
             .annotations
             .into_iter()
-            .filter(|(_, value, _)| kind(value).is_none());
+            .filter(|(_, value, _)| annotation_kind(value).is_none());
         let events = events.map(|(time, name, _)| Event {
-            time_unix_nano: nanoseconds(time),
+            time_unix_nano: to_nanoseconds(time),
             name,
             ..Event::default()
         });
+
         let tags = self.tags.into_iter().map(|(key, value, _)| {
             let key = if key == LOCAL_COMPONENT {
                 "component".to_owned()
@@ -81,20 +83,21 @@ impl V1Span {
             (
                 key,
                 if options.parse_string_tags {
-                    typed(value)
+                    infer_type(value)
                 } else {
                     value
                 },
             )
         });
         let mut tags = AttributeMap::new(tags.collect());
-        let status = status(&mut tags);
+        let status = take_status(&mut tags);
+
         let (start, end) = match start {
             0 => {
                 tags.put(NO_START, Value::BoolValue(true));
                 (options.now, options.now)
             }
-            _ => (nanoseconds(start), nanoseconds(end)),
+            _ => (to_nanoseconds(start), to_nanoseconds(end)),
         };
         let span = Span {
             trace_id: self.trace_id,
@@ -126,10 +129,12 @@ impl V1Span {
     fn endpoint(&self) -> ZipkinEndpoint {
         let is_named = |endpoint: &ZipkinEndpoint| !endpoint.service.is_empty();
         let annotations = self.annotations.iter();
-        let mut ends = annotations.filter(|(_, value, end)| kind(value).is_some() && is_named(end));
+        let mut ends =
+            annotations.filter(|(_, value, end)| annotation_kind(value).is_some() && is_named(end));
         if let Some((_, _, endpoint)) = ends.next() {
             return endpoint.clone();
         }
+
         let by_tag = self
             .tags
             .iter()
@@ -142,6 +147,7 @@ impl V1Span {
                 _ => None,
             }
         };
+
         ZipkinEndpoint {
             service: by_tag
                 .or_else(component)
@@ -151,7 +157,7 @@ impl V1Span {
     }
 }
 
-fn resource(endpoint: &ZipkinEndpoint) -> Resource {
+fn endpoint_resource(endpoint: &ZipkinEndpoint) -> Resource {
     let mut attributes = AttributeMap::default();
     attributes.put_text("service.name", &*endpoint.service);
     for (name, address) in [("ipv4", endpoint.ipv4), ("ipv6", endpoint.ipv6)] {
@@ -170,7 +176,7 @@ fn resource(endpoint: &ZipkinEndpoint) -> Resource {
 
 /// Derives the status from tags, in order of precedence: OpenCensus, OpenTelemetry, `error`, the
 /// HTTP status.
-fn status(tags: &mut AttributeMap) -> Option<Status> {
+fn take_status(tags: &mut AttributeMap) -> Option<Status> {
     let number = |value: Option<Value>| match value? {
         Value::IntValue(number) => i32::try_from(number).ok(),
         Value::StringValue(text) => text.parse().ok(),
@@ -183,9 +189,11 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
     let census_message = tags
         .remove_text("opencensus.status_description")
         .or(census_message);
+
     let otel = number(tags.remove("otel.status_code"));
     let otel_message = tags.remove_text("otel.status_description");
     let is_error = tags.remove("error").is_some();
+
     let (code, message) = match (census, otel) {
         (Some(code), _) => (code, census_message),
         (None, Some(code)) => (code, otel_message),
@@ -205,18 +213,18 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
 // === Thrift ===
 
 /// Passes each Thrift span to `take`.
-pub(super) fn thrift(
+pub(super) fn read_thrift(
     body: &[u8],
     elements: &mut ElementCounter,
     mut take: impl FnMut(V1Span) -> Result<(), FormatError>,
 ) -> Result<(), FormatError> {
     ThriftReader::new(Protocol::Binary, body).structs(|reader| {
         elements.release();
-        take(span(reader, elements)?)
+        take(read_span(reader, elements)?)
     })
 }
 
-fn span(
+fn read_span(
     reader: &mut ThriftReader<'_>,
     elements: &mut ElementCounter,
 ) -> Result<V1Span, FormatError> {
@@ -231,12 +239,12 @@ fn span(
             (5, ThriftType::I64) => span.parent_id = reader.integer(kind)?.to_be_bytes().to_vec(),
             (6, ThriftType::List) => reader.structs(|reader| {
                 elements.count()?;
-                span.annotations.push(annotation(reader)?);
+                span.annotations.push(read_annotation(reader)?);
                 Ok(())
             })?,
             (8, ThriftType::List) => reader.structs(|reader| {
                 elements.count()?;
-                span.tags.push(tag(reader)?);
+                span.tags.push(read_tag(reader)?);
                 Ok(())
             })?,
             (10, ThriftType::I64) => span.timestamp = microseconds(reader.integer(kind)?),
@@ -246,6 +254,7 @@ fn span(
         }
         Ok(true)
     })?;
+
     span.trace_id = trace_id.map(i64::to_be_bytes).concat();
     Ok(span)
 }
@@ -254,13 +263,17 @@ fn microseconds(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn annotation(reader: &mut ThriftReader<'_>) -> Result<(u64, String, ZipkinEndpoint), FormatError> {
-    let (mut time, mut value, mut host) = (0, String::new(), ZipkinEndpoint::default());
+fn read_annotation(
+    reader: &mut ThriftReader<'_>,
+) -> Result<(u64, String, ZipkinEndpoint), FormatError> {
+    let mut time = 0;
+    let mut value = String::new();
+    let mut host = ZipkinEndpoint::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::I64) => time = microseconds(reader.integer(kind)?),
             (2, ThriftType::Bytes) => value = reader.text()?,
-            (3, ThriftType::Struct) => host = endpoint(reader)?,
+            (3, ThriftType::Struct) => host = read_endpoint(reader)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -268,7 +281,7 @@ fn annotation(reader: &mut ThriftReader<'_>) -> Result<(u64, String, ZipkinEndpo
     Ok((time, value, host))
 }
 
-fn endpoint(reader: &mut ThriftReader<'_>) -> Result<ZipkinEndpoint, FormatError> {
+fn read_endpoint(reader: &mut ThriftReader<'_>) -> Result<ZipkinEndpoint, FormatError> {
     let mut endpoint = ZipkinEndpoint::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
@@ -295,15 +308,17 @@ fn endpoint(reader: &mut ThriftReader<'_>) -> Result<ZipkinEndpoint, FormatError
     Ok(endpoint)
 }
 
-fn tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value, ZipkinEndpoint), FormatError> {
-    let (mut key, mut value, mut type_of) = (String::new(), &[][..], 0);
+fn read_tag(reader: &mut ThriftReader<'_>) -> Result<(String, Value, ZipkinEndpoint), FormatError> {
+    let mut key = String::new();
+    let mut value = &[][..];
+    let mut type_of = 0;
     let mut host = ZipkinEndpoint::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
             (1, ThriftType::Bytes) => key = reader.text()?,
             (2, ThriftType::Bytes) => value = reader.bytes()?,
             (3, ThriftType::I32) => type_of = reader.integer(kind)?,
-            (4, ThriftType::Struct) => host = endpoint(reader)?,
+            (4, ThriftType::Struct) => host = read_endpoint(reader)?,
             _ => return Ok(false),
         }
         Ok(true)

@@ -36,7 +36,7 @@ pub(super) fn accept(body: &[u8], series_count: usize) -> Accepted {
     };
     let mut accepted = Accepted::default();
     for series in field::all(body, 5) {
-        let written = count(series);
+        let written = count_items(series);
         if let Err(error) = from.series(series, &written) {
             accepted.reject(written.items(), &error, &from.series);
         }
@@ -66,7 +66,7 @@ pub fn resolved_size(body: &[u8]) -> u64 {
     (body.len() + lengths.len() * size_of::<&str>()) as u64 + series.sum::<u64>()
 }
 
-fn count(series: &[u8]) -> Written {
+fn count_items(series: &[u8]) -> Written {
     let mut written = Written::default();
     for field in Fields::new(series) {
         match (field.number, field.value) {
@@ -87,6 +87,7 @@ impl<'a> V2Converter<'a> {
         let done = self.labels(series, 1, &mut labels);
         self.series = labels;
         done?;
+
         if self.set.get(NAME).is_empty() {
             return Err(SeriesError::NoName);
         }
@@ -94,6 +95,7 @@ impl<'a> V2Converter<'a> {
         if written.items() == 0 && written.exemplars == 0 {
             return Err(SeriesError::Empty);
         }
+
         for field in Fields::new(series) {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => write_bytes(&mut self.series, 2, sample),
@@ -108,6 +110,7 @@ impl<'a> V2Converter<'a> {
         if let Some(metadata) = field::bytes(series, 5) {
             self.metadata(series, metadata)?;
         }
+
         self.writer.raw_series(&self.series, *written);
         Ok(())
     }
@@ -133,6 +136,7 @@ impl<'a> V2Converter<'a> {
             before = name;
             self.set.push(name, value);
         }
+
         if sorted {
             for (name, value) in self.set.iter().filter(|(_, value)| !value.is_empty()) {
                 write_label(out, 1, name, value);
@@ -170,6 +174,7 @@ impl<'a> V2Converter<'a> {
         if kind == MetricKind::Unknown && help.is_empty() && unit.is_empty() {
             return Ok(());
         }
+
         let mut name = "";
         let mut refs = varints(series, 1);
         while let (Some(label), Some(value)) = (refs.next(), refs.next()) {
@@ -177,6 +182,7 @@ impl<'a> V2Converter<'a> {
                 name = self.symbol(value)?;
             }
         }
+
         let family = family_name(name, kind);
         if self.families.insert(family) {
             self.writer.metadata(&Metadata {

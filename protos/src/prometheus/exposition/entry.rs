@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::error::Problem;
 use super::line::LineContent;
 use super::protobuf;
-use super::series::{SeriesSink, TextDialect, unescape, utf8, walk, walk_exemplar};
+use super::series::{SeriesSink, TextDialect, unescape, utf8, walk_exemplar, walk_series};
 use crate::field::{self, Fields};
 use crate::prometheus::{LabelSet, MetricKind, NAME, format_float, labels, parse_float};
 
@@ -124,7 +124,7 @@ pub struct Exemplars<'a> {
 impl<'a> Entry<'a> {
     /// Builds the entry for a parsed line.
     #[inline]
-    pub(super) fn of_line(
+    pub(super) fn from_line(
         bytes: &'a [u8],
         content: LineContent,
         dialect: TextDialect,
@@ -134,6 +134,7 @@ impl<'a> Entry<'a> {
             raw: &bytes[range],
             escapes: EscapeMode::All,
         };
+
         match content {
             LineContent::Sample(sample) => {
                 let series = Series {
@@ -148,11 +149,11 @@ impl<'a> Entry<'a> {
                     value: sample.value,
                     timestamp: sample.timestamp,
                     start: None,
-                    exemplar: sample.exemplar.map(|place| Exemplar {
-                        labels: &bytes[place.labels],
+                    exemplar: sample.exemplar.map(|exemplar| Exemplar {
+                        labels: &bytes[exemplar.labels],
                         is_text: true,
-                        value: place.value,
-                        timestamp: place.timestamp,
+                        value: exemplar.value,
+                        timestamp: exemplar.timestamp,
                     }),
                 })
             }
@@ -200,7 +201,7 @@ impl<'a> Text<'a> {
 
 impl<'a> Series<'a> {
     /// Wraps the key of a protobuf series.
-    pub(super) fn of_protobuf(raw: &'a [u8]) -> Self {
+    pub(super) fn from_protobuf(raw: &'a [u8]) -> Self {
         Self {
             raw,
             form: SeriesForm::Protobuf,
@@ -226,11 +227,11 @@ impl<'a> Series<'a> {
                     number_label: kind.number_label(),
                 };
                 // The series was validated when it was parsed.
-                let _ = walk(self.raw, 0, dialect, &mut sink);
+                let _ = walk_series(self.raw, 0, dialect, &mut sink);
             }
             SeriesForm::Protobuf => protobuf_labels(self.raw, set),
         }
-        distinct(set)
+        ensure_distinct(set)
     }
 
     /// Whether the name ends with `_created`.
@@ -238,7 +239,7 @@ impl<'a> Series<'a> {
         const SUFFIX: &[u8] = b"_created";
         if self.raw.first() == Some(&b'{') {
             let mut name = SuffixMatcher(SUFFIX, false);
-            let _ = walk(self.raw, 0, TextDialect::OpenMetrics, &mut name);
+            let _ = walk_series(self.raw, 0, TextDialect::OpenMetrics, &mut name);
             return name.1;
         }
         let end = memchr::memchr(b'{', self.raw).unwrap_or(self.raw.len());
@@ -246,7 +247,7 @@ impl<'a> Series<'a> {
     }
 }
 
-fn distinct(set: &mut LabelSet) -> Result<(), Problem> {
+fn ensure_distinct(set: &mut LabelSet) -> Result<(), Problem> {
     set.sort();
     let name_of = |index: usize| set.at(index).map(|(name, _)| name);
     if (1..set.len()).any(|index| name_of(index - 1) == name_of(index)) {
@@ -269,7 +270,8 @@ impl SeriesSink for LabelCollector<'_> {
     }
 
     fn label(&mut self, name: &[u8], value: &[u8]) {
-        let (name, value) = (unescape(utf8(name), true), unescape(utf8(value), true));
+        let name = unescape(utf8(name), true);
+        let value = unescape(utf8(value), true);
         if self.number_label == Some(&name)
             && let Some(number) = parse_float(value.as_bytes())
         {
@@ -302,14 +304,14 @@ fn protobuf_labels(raw: &[u8], set: &mut LabelSet) {
                     set.push(name, value);
                 }
             }
-            (protobuf::BOUND, field::Value::Fixed64(bits)) => number(set, "le", bits),
-            (protobuf::QUANTILE, field::Value::Fixed64(bits)) => number(set, "quantile", bits),
+            (protobuf::BOUND, field::Value::Fixed64(bits)) => push_number(set, "le", bits),
+            (protobuf::QUANTILE, field::Value::Fixed64(bits)) => push_number(set, "quantile", bits),
             _ => {}
         }
     }
 }
 
-fn number(set: &mut LabelSet, name: &str, bits: u64) {
+fn push_number(set: &mut LabelSet, name: &str, bits: u64) {
     let mut text = String::new();
     format_float(&mut text, f64::from_bits(bits));
     set.push(name, &text);
@@ -317,7 +319,7 @@ fn number(set: &mut LabelSet, name: &str, bits: u64) {
 
 impl<'a> Exemplar<'a> {
     /// Reads an encoded `io.prometheus.client.Exemplar`.
-    pub(super) fn of_protobuf(message: &'a [u8]) -> Self {
+    pub(super) fn from_protobuf(message: &'a [u8]) -> Self {
         Self {
             labels: message,
             is_text: false,
@@ -343,7 +345,7 @@ impl<'a> Exemplar<'a> {
                 set.push(label.0, label.1);
             }
         }
-        distinct(set)
+        ensure_distinct(set)
     }
 }
 
@@ -368,7 +370,7 @@ impl<'a> Iterator for Exemplars<'a> {
                 (3, true) => field::bytes(found.value.bytes()?, 3)?,
                 _ => return None,
             };
-            let exemplar = Exemplar::of_protobuf(message);
+            let exemplar = Exemplar::from_protobuf(message);
             exemplar.timestamp.map(|_| exemplar)
         })
     }

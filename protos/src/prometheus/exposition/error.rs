@@ -98,7 +98,7 @@ impl fmt::Display for Problem {
             }
             Self::Wire => "malformed protobuf message",
             Self::Order => "a family's name and type must come before its metrics",
-            Self::Histogram(what) => return write!(formatter, "native histogram: {what}"),
+            Self::Histogram(problem) => return write!(formatter, "native histogram: {problem}"),
         };
         formatter.write_str(text)
     }
@@ -108,7 +108,7 @@ impl fmt::Display for Problem {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     problem: Problem,
-    place: Place,
+    position: Place,
     excerpt: String,
 }
 
@@ -129,11 +129,11 @@ pub enum Place {
 impl ParseError {
     /// Creates an error. `rest` is the input from the error position on.
     #[cold]
-    pub(super) fn new(problem: Problem, place: Place, rest: &[u8]) -> Self {
+    pub(super) fn new(problem: Problem, position: Place, rest: &[u8]) -> Self {
         let excerpt = rest.get(..EXCERPT_BYTES).unwrap_or(rest);
         Self {
             problem,
-            place,
+            position,
             excerpt: excerpt.escape_ascii().to_string(),
         }
     }
@@ -145,13 +145,13 @@ impl ParseError {
 
     /// The location of the error.
     pub fn place(&self) -> Place {
-        self.place
+        self.position
     }
 }
 
 impl fmt::Display for ParseError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.place {
+        match self.position {
             Place::Line { line, column } => write!(formatter, "line {line}, column {column}: ")?,
             Place::Byte(byte) => write!(formatter, "byte {byte}: ")?,
         }

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::str;
 
 use super::error::{LineError, Problem};
-use super::series::{TextDialect, metric_name_end, quoted, skip_whitespace, walk, walk_exemplar};
+use super::series::{
+    TextDialect, metric_name_end, read_quoted, skip_whitespace, walk_exemplar, walk_series,
+};
 use crate::prometheus::{MetricKind, parse_float};
 
 /// A parsed line. Ranges are relative to the line.
@@ -56,33 +58,37 @@ pub(super) struct ExemplarRange {
 /// Parses a line of format 0.0.4 without its newline. A leading `expected` series is not parsed
 /// again.
 #[inline]
-pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
+pub(super) fn parse_text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
     const DIALECT: TextDialect = TextDialect::Text;
-    let (start, end) = match known(line, expected) {
+    let (start, end) = match match_expected(line, expected) {
         Some(end) if line.get(skip_whitespace(line, end, DIALECT)) != Some(&b'{') => (0, end),
         _ => {
             let start = skip_whitespace(line, 0, DIALECT);
             match line.get(start) {
                 None => return Ok(ParsedLine::Nothing),
-                Some(b'#') => return comment(line, start),
-                Some(_) => (start, walk(line, start, DIALECT, &mut ())?),
+                Some(b'#') => return parse_comment(line, start),
+                Some(_) => (start, walk_series(line, start, DIALECT, &mut ())?),
             }
         }
     };
+
     let at = skip_whitespace(line, end, DIALECT);
     let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'{');
     let stop = token_end(line, at, blank);
     let value = parse_float(&line[at..stop]).ok_or(LineError::new(at, Problem::Value))?;
+
     let at = skip_whitespace(line, stop, DIALECT);
     let mut timestamp = None;
     if at < line.len() {
         let stop = token_end(line, at, blank);
-        timestamp = Some(digits(&line[at..stop]).ok_or(LineError::new(at, Problem::Timestamp))?);
+        timestamp =
+            Some(parse_digits(&line[at..stop]).ok_or(LineError::new(at, Problem::Timestamp))?);
         let rest = skip_whitespace(line, stop, DIALECT);
         if rest < line.len() {
             return Err(LineError::new(rest, Problem::EndOfLine));
         }
     }
+
     Ok(ParsedLine::Content(LineContent::Sample(SampleLine {
         series: start..end,
         value,
@@ -94,28 +100,31 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError
 /// Parses an OpenMetrics line without its newline.
 #[inline]
 pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
-    let end = match known(line, expected) {
+    let end = match match_expected(line, expected) {
         Some(end) => end,
         None => match line.first() {
             None => return Err(LineError::new(0, Problem::BlankLine)),
-            Some(b'#') => return metadata(line),
-            Some(_) => walk(line, 0, TextDialect::OpenMetrics, &mut ())?,
+            Some(b'#') => return parse_metadata(line),
+            Some(_) => walk_series(line, 0, TextDialect::OpenMetrics, &mut ())?,
         },
     };
-    let (value, at) = number(line, end, Problem::Value)?;
+
+    let (value, at) = parse_number(line, end, Problem::Value)?;
     let mut at = at;
     let mut timestamp = None;
-    if !rest(line, at).is_empty() && !is_exemplar(rest(line, at)) {
-        let (seconds, stop) = number(line, at, Problem::Timestamp)?;
-        timestamp = Some(milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
+    if !bytes_from(line, at).is_empty() && !is_exemplar(bytes_from(line, at)) {
+        let (seconds, stop) = parse_number(line, at, Problem::Timestamp)?;
+        timestamp = Some(to_milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
         at = stop;
     }
+
     let mut exemplar = None;
-    if is_exemplar(rest(line, at)) {
+    if is_exemplar(bytes_from(line, at)) {
         let (found, stop) = read_exemplar(line, at)?;
         exemplar = Some(found);
         at = stop;
     }
+
     if at < line.len() {
         return Err(LineError::new(at, Problem::EndOfLine));
     }
@@ -137,44 +146,44 @@ fn is_exemplar(rest: &[u8]) -> bool {
 fn read_exemplar(line: &[u8], start: usize) -> Result<(ExemplarRange, usize), LineError> {
     let labels = start + EXEMPLAR.len();
     let end = walk_exemplar(line, labels, &mut ())?;
-    let (value, mut at) = number(line, end, Problem::Value)?;
+    let (value, mut at) = parse_number(line, end, Problem::Value)?;
     let mut timestamp = None;
     if at < line.len() {
-        let (seconds, stop) = number(line, at, Problem::Timestamp)?;
-        timestamp = Some(milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
+        let (seconds, stop) = parse_number(line, at, Problem::Timestamp)?;
+        timestamp = Some(to_milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
         at = stop;
     }
-    let place = ExemplarRange {
+    let exemplar = ExemplarRange {
         labels: labels..end,
         value,
         timestamp,
     };
-    Ok((place, at))
+    Ok((exemplar, at))
 }
 
 /// Returns the end of the series if the line starts with `expected` followed by whitespace.
 #[inline(always)]
-fn known(line: &[u8], expected: &[u8]) -> Option<usize> {
+fn match_expected(line: &[u8], expected: &[u8]) -> Option<usize> {
     let rest = line.strip_prefix(expected)?;
     let is_end = matches!(rest.first(), Some(b' ' | b'\t'));
     (is_end && !expected.is_empty()).then_some(expected.len())
 }
 
-fn rest(line: &[u8], at: usize) -> &[u8] {
+fn bytes_from(line: &[u8], at: usize) -> &[u8] {
     line.get(at..).unwrap_or_default()
 }
 
 #[inline]
 fn token_end(line: &[u8], at: usize, is_end: impl Fn(&u8) -> bool) -> usize {
-    at + rest(line, at)
+    at + bytes_from(line, at)
         .iter()
         .position(is_end)
-        .unwrap_or(rest(line, at).len())
+        .unwrap_or(bytes_from(line, at).len())
 }
 
 /// Parses a number after exactly one space and returns it with its end offset.
 #[inline]
-fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), LineError> {
+fn parse_number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), LineError> {
     if line.get(at) != Some(&b' ') {
         return Err(LineError::new(at, problem));
     }
@@ -184,22 +193,22 @@ fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), Line
 }
 
 /// Converts seconds to milliseconds, saturating at the limits of `i64`. Returns `None` for NaN and infinity.
-fn milliseconds(seconds: f64) -> Option<i64> {
+fn to_milliseconds(seconds: f64) -> Option<i64> {
     seconds.is_finite().then_some((seconds * 1000.0) as i64)
 }
 
 /// Parses an unsigned decimal, the timestamp syntax of format 0.0.4.
-fn digits(text: &[u8]) -> Option<i64> {
+fn parse_digits(text: &[u8]) -> Option<i64> {
     let all = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     all.then(|| str::from_utf8(text).ok()?.parse().ok())?
 }
 
 /// Parses a 0.0.4 comment line whose `#` is at `hash`.
-fn comment(line: &[u8], hash: usize) -> Result<ParsedLine, LineError> {
+fn parse_comment(line: &[u8], hash: usize) -> Result<ParsedLine, LineError> {
     let word = skip_whitespace(line, hash + 1, TextDialect::Text);
     let is = |expected: &[u8]| {
         word > hash + 1
-            && rest(line, word).starts_with(expected)
+            && bytes_from(line, word).starts_with(expected)
             && matches!(line.get(word + expected.len()), Some(b' ' | b'\t'))
     };
     let is_help = is(b"HELP");
@@ -207,11 +216,11 @@ fn comment(line: &[u8], hash: usize) -> Result<ParsedLine, LineError> {
         return Ok(ParsedLine::Nothing);
     }
     let name = skip_whitespace(line, word + 4, TextDialect::Text);
-    let (family, end) = family(line, name)?;
+    let (family, end) = parse_family_name(line, name)?;
     // The text is optional and follows the name after one separator byte.
     let text = (end + 1).min(line.len())..line.len();
     if is_help {
-        return help(line, family, text);
+        return parse_help(line, family, text);
     }
     let kind = MetricKind::from_text(&line[text.clone()]);
     let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
@@ -219,7 +228,7 @@ fn comment(line: &[u8], hash: usize) -> Result<ParsedLine, LineError> {
 }
 
 /// Parses an OpenMetrics line that starts with `#`.
-fn metadata(line: &[u8]) -> Result<ParsedLine, LineError> {
+fn parse_metadata(line: &[u8]) -> Result<ParsedLine, LineError> {
     if line == b"# EOF" {
         return Ok(ParsedLine::End);
     }
@@ -229,13 +238,15 @@ fn metadata(line: &[u8]) -> Result<ParsedLine, LineError> {
     let Some(keyword) = keyword else {
         return Err(LineError::new(0, Problem::Start));
     };
-    let (family, end) = family(line, keyword.len())?;
+
+    let (family, end) = parse_family_name(line, keyword.len())?;
     if line.get(end) != Some(&b' ') {
         return Err(LineError::new(end, Problem::EndOfLine));
     }
+
     let text = end + 1..line.len();
     match keyword {
-        "# HELP " => help(line, family, text),
+        "# HELP " => parse_help(line, family, text),
         "# TYPE " => {
             let kind = MetricKind::from_open_metrics(&line[text.clone()]);
             let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
@@ -257,7 +268,11 @@ fn metadata(line: &[u8]) -> Result<ParsedLine, LineError> {
     }
 }
 
-fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<ParsedLine, LineError> {
+fn parse_help(
+    line: &[u8],
+    family: Range<usize>,
+    text: Range<usize>,
+) -> Result<ParsedLine, LineError> {
     match str::from_utf8(&line[text.clone()]) {
         Ok(_) => Ok(ParsedLine::Content(LineContent::Help { family, text })),
         Err(error) => Err(LineError::new(
@@ -268,9 +283,9 @@ fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<ParsedL
 }
 
 /// Returns the range of the family name at `at`, without quotes, and its end offset.
-fn family(line: &[u8], at: usize) -> Result<(Range<usize>, usize), LineError> {
+fn parse_family_name(line: &[u8], at: usize) -> Result<(Range<usize>, usize), LineError> {
     if line.get(at) == Some(&b'"') {
-        let (name, end) = quoted(line, at)?;
+        let (name, end) = read_quoted(line, at)?;
         return if name.is_empty() {
             Err(LineError::new(at, Problem::EmptyName))
         } else {

@@ -71,7 +71,7 @@ impl LineBuffer {
             None => memchr(b'\n', &self.buffer[self.looked..]).map(|len| self.looked + len),
             Some(quoted) => self.end_outside_quotes(quoted),
         };
-        let place = match end {
+        let span = match end {
             Some(end) => LineRange {
                 range: self.at..end,
                 next: end + 1,
@@ -89,32 +89,32 @@ impl LineBuffer {
                 return Ok(None);
             }
         };
-        self.check_length(place.range.len())?;
-        Ok(Some(place))
+        self.check_length(span.range.len())?;
+        Ok(Some(span))
     }
 
     /// The bytes of a line without its newline.
     #[inline]
-    pub(super) fn bytes(&self, place: &LineRange) -> &[u8] {
-        &self.buffer[place.range.clone()]
+    pub(super) fn bytes(&self, span: &LineRange) -> &[u8] {
+        &self.buffer[span.range.clone()]
     }
 
     /// Advances past a line. Its bytes stay valid until the next `feed`.
     #[inline]
-    pub(super) fn consume(&mut self, place: &LineRange) {
+    pub(super) fn consume(&mut self, span: &LineRange) {
         self.number += 1;
-        if place.extended {
-            self.number += memchr_iter(b'\n', &self.buffer[place.range.clone()]).count() as u64;
+        if span.extended {
+            self.number += memchr_iter(b'\n', &self.buffer[span.range.clone()]).count() as u64;
         }
-        self.at = place.next;
-        self.looked = place.next;
+        self.at = span.next;
+        self.looked = span.next;
         self.quotes = None;
     }
 
     /// Continues the line because its newline is inside the string that starts at `quote`. The
     /// search is linear regardless of chunking.
-    pub(super) fn extend(&mut self, place: &LineRange, quote: usize) {
-        self.looked = place.range.start + quote + 1;
+    pub(super) fn extend(&mut self, span: &LineRange, quote: usize) {
+        self.looked = span.range.start + quote + 1;
         self.quotes = Some(true);
     }
 
@@ -150,32 +150,32 @@ impl LineBuffer {
         if length <= self.line_bytes {
             return Ok(());
         }
-        let place = At::Line {
+        let position = At::Line {
             line: self.number,
             column: 1,
         };
         let rest = &self.buffer[self.at..];
         Err(ParseError::new(
             Problem::Length(self.line_bytes),
-            place,
+            position,
             rest,
         ))
     }
 
     /// Builds the error for a position in a line.
     #[cold]
-    pub(super) fn error(&self, fault: LineError, place: &LineRange) -> ParseError {
-        let line = self.bytes(place);
+    pub(super) fn error(&self, fault: LineError, span: &LineRange) -> ParseError {
+        let line = self.bytes(span);
         let before = line.get(..fault.at).unwrap_or(line);
         let feeds = memchr_iter(b'\n', before);
         let last = feeds.clone().next_back().map_or(0, |feed| feed + 1);
-        let place = At::Line {
+        let position = At::Line {
             line: self.number + feeds.count() as u64,
             column: (fault.at - last) as u64 + 1,
         };
         ParseError::new(
             fault.problem,
-            place,
+            position,
             line.get(fault.at..).unwrap_or_default(),
         )
     }
@@ -183,10 +183,10 @@ impl LineBuffer {
     /// Builds the error for truncated input.
     #[cold]
     pub(super) fn unfinished(&self) -> ParseError {
-        let place = At::Line {
+        let position = At::Line {
             line: self.number,
             column: 1,
         };
-        ParseError::new(Problem::Unfinished, place, &[])
+        ParseError::new(Problem::Unfinished, position, &[])
     }
 }

@@ -195,19 +195,20 @@ impl ProtobufParser {
             .ok()
             .and_then(|left| self.at.checked_add(left))
             .unwrap_or(usize::MAX);
-        let whole = end <= self.buffer.len();
-        let window = if whole {
+        let is_complete = end <= self.buffer.len();
+        let window = if is_complete {
             &self.buffer[..end]
         } else {
             &self.buffer[..]
         };
         let more = |_: ()| {
-            if whole {
+            if is_complete {
                 Err(wire())
             } else {
                 Ok(FieldRead::More)
             }
         };
+
         let Some((key, value)) = varint::read(window, self.at) else {
             return self.missing_varint().and_then(more);
         };
@@ -236,6 +237,7 @@ impl ProtobufParser {
             }
             _ => return Err(wire()),
         };
+
         if stop > end {
             return Err(wire());
         }
@@ -257,6 +259,7 @@ impl ProtobufParser {
         if is_late || (matches!(number, 2 | 4 | 5) && self.family.name.is_empty()) {
             return Err(self.error(Problem::Order));
         }
+
         let metadata_field = match (number, range) {
             (1, Some(range)) => {
                 self.family.name = self.text(range)?.to_owned();
@@ -279,17 +282,18 @@ impl ProtobufParser {
             }
             (4, Some(range)) => {
                 // Proto3 encoders omit type 0, which is counter.
-                let unsaid = self.family.kind.is_none();
+                let is_kind_implicit = self.family.kind.is_none();
                 self.family.kind.get_or_insert(FamilyKind::Counter);
                 self.family.begun = true;
                 let metric = self.open(range, length);
                 self.metric = Some(metric.map_err(|problem| self.error(problem))?);
                 self.left = self.left.map(|left| left - length as u64);
-                return Ok(unsaid.then_some(FamilyMetadata::Kind));
+                return Ok(is_kind_implicit.then_some(FamilyMetadata::Kind));
             }
             (1..=5, _) => return Err(self.error(Problem::Wire)),
             _ => None,
         };
+
         self.at += length;
         self.left = self.left.map(|left| left - length as u64);
         Ok(metadata_field)
@@ -307,6 +311,7 @@ impl ProtobufParser {
         // A missing value defaults to 0.
         let mut value = start..start;
         let mut timestamp = None;
+
         let mut fields = Fields::new(message);
         while let Some(field) = fields.next() {
             match (field.number, field.value) {
@@ -321,8 +326,9 @@ impl ProtobufParser {
             }
         }
         fields.finish().map_err(|_| Problem::Wire)?;
+
         let content = &self.buffer[self.at..][value.clone()];
-        whole(content)?;
+        check_well_formed(content)?;
         let native =
             kind.is_histogram() && self.options.native_histograms && histogram::is_native(content);
         Ok(CurrentMetric {
@@ -352,6 +358,7 @@ impl ProtobufParser {
             Some(kind) => (3, kind.is_histogram()),
             None => (3, false),
         };
+
         let step = metric.next;
         let next = match step {
             SeriesStep::Native
@@ -362,10 +369,10 @@ impl ProtobufParser {
             SeriesStep::Number | SeriesStep::Native => SeriesStep::Done,
             SeriesStep::Count => SeriesStep::Sum,
             SeriesStep::Sum => next_part(value, 0, is_histogram, false),
-            SeriesStep::Part(at, infinite) => match part(value, at) {
+            SeriesStep::Part(at, infinite) => match find_part(value, at) {
                 Some((message, end)) => {
-                    whole(message).map_err(|problem| self.error(problem))?;
-                    let is_infinite = is_histogram && bound(message) == f64::INFINITY;
+                    check_well_formed(message).map_err(|problem| self.error(problem))?;
+                    let is_infinite = is_histogram && upper_bound(message) == f64::INFINITY;
                     next_part(value, end, is_histogram, infinite || is_infinite)
                 }
                 // The implicit `+Inf` bucket.
@@ -377,6 +384,7 @@ impl ProtobufParser {
                 return Ok(None);
             }
         };
+
         if step == SeriesStep::Native {
             let is_gauge = self.family.kind == Some(FamilyKind::GaugeHistogram);
             self.histogram.clear();
@@ -399,8 +407,10 @@ impl ProtobufParser {
         self.write_key(step, kind, &metric);
         let bytes = &self.buffer[self.at..];
         let value = &bytes[metric.value.clone()];
-        let series = Series::of_protobuf(&self.key);
-        let (timestamp, start) = (metric.timestamp, metric.start_timestamp);
+        let series = Series::from_protobuf(&self.key);
+        let timestamp = metric.timestamp;
+        let start = metric.start_timestamp;
+
         if step == SeriesStep::Native {
             return Entry::Histogram(Histogram {
                 series,
@@ -410,8 +420,9 @@ impl ProtobufParser {
                 exemplars: Exemplars::new(value),
             });
         }
+
         let part = match step {
-            SeriesStep::Part(at, _) => part(value, at).map(|(message, _)| message),
+            SeriesStep::Part(at, _) => find_part(value, at).map(|(message, _)| message),
             _ => None,
         };
         let exemplar = match (kind, step) {
@@ -423,10 +434,10 @@ impl ProtobufParser {
         };
         Entry::Sample(Sample {
             series,
-            value: number(step, kind, value, part),
+            value: sample_value(step, kind, value, part),
             timestamp,
             start,
-            exemplar: exemplar.map(Exemplar::of_protobuf),
+            exemplar: exemplar.map(Exemplar::from_protobuf),
             is_created: false,
         })
     }
@@ -445,15 +456,16 @@ impl ProtobufParser {
         };
         self.key.extend_from_slice(suffix.as_bytes());
         self.key.push(NAME_END);
+
         let end = metric.length;
         for label in Fields::new(&bytes[metric.start..end]).filter(|field| field.number == LABEL) {
             self.key.extend_from_slice(label.raw);
         }
         if let SeriesStep::Part(at, _) = step {
             let number = if kind.is_histogram() {
-                part(value, at).map_or(f64::INFINITY, |(bucket, _)| bound(bucket))
+                find_part(value, at).map_or(f64::INFINITY, |(bucket, _)| upper_bound(bucket))
             } else {
-                part(value, at).map_or(0.0, |(quantile, _)| double(quantile, 1))
+                find_part(value, at).map_or(0.0, |(quantile, _)| read_double(quantile, 1))
             };
             let field = if kind.is_histogram() { BOUND } else { QUANTILE };
             self.key.push((field << 3 | 1) as u8);
@@ -472,10 +484,8 @@ impl ProtobufParser {
         if let FamilyMetadata::Help(text) | FamilyMetadata::Unit(text) = metadata_field {
             self.histogram.extend_from_slice(text.as_bytes());
         }
-        let (family, text) = (
-            Text::verbatim(family.as_bytes()),
-            Text::verbatim(&self.histogram),
-        );
+        let family = Text::verbatim(family.as_bytes());
+        let text = Text::verbatim(&self.histogram);
         match metadata_field {
             FamilyMetadata::Help(_) => Entry::Help { family, help: text },
             FamilyMetadata::Unit(_) => Entry::Unit { family, unit: text },
@@ -485,8 +495,8 @@ impl ProtobufParser {
 
     #[cold]
     fn error(&self, problem: Problem) -> ParseError {
-        let place = Place::Byte(self.before + self.at as u64);
-        ParseError::new(problem, place, &[])
+        let position = Place::Byte(self.before + self.at as u64);
+        ParseError::new(problem, position, &[])
     }
 }
 
@@ -549,35 +559,35 @@ impl FamilyKind {
 }
 
 /// The sample value for a step.
-fn number(step: SeriesStep, kind: FamilyKind, value: &[u8], part: Option<&[u8]>) -> f64 {
+fn sample_value(step: SeriesStep, kind: FamilyKind, value: &[u8], part: Option<&[u8]>) -> f64 {
     let is_histogram = kind.is_histogram();
-    let count = || match (is_histogram, double(value, 4)) {
+    let count = || match (is_histogram, read_double(value, 4)) {
         (true, float) if float != 0.0 => float,
         _ => field::varint(value, 1) as f64,
     };
     match (step, part) {
         (SeriesStep::Count, _) => count(),
-        (SeriesStep::Sum, _) => double(value, 2),
-        (SeriesStep::Part(..), Some(part)) if is_histogram => match double(part, 4) {
+        (SeriesStep::Sum, _) => read_double(value, 2),
+        (SeriesStep::Part(..), Some(part)) if is_histogram => match read_double(part, 4) {
             0.0 => field::varint(part, 1) as f64,
             float => float,
         },
-        (SeriesStep::Part(..), Some(part)) => double(part, 2),
+        (SeriesStep::Part(..), Some(part)) => read_double(part, 2),
         (SeriesStep::Part(..), None) => count(),
-        _ => double(value, 1),
+        _ => read_double(value, 1),
     }
 }
 
 /// Returns the step for the bucket or quantile at or after `at`, or for the implicit `+Inf` bucket.
 fn next_part(value: &[u8], at: usize, is_histogram: bool, infinite: bool) -> SeriesStep {
-    match part(value, at) {
+    match find_part(value, at) {
         None if !is_histogram || infinite => SeriesStep::Done,
         _ => SeriesStep::Part(at, infinite),
     }
 }
 
 /// Returns the bucket or quantile (field 3 in both cases) at or after `at`, and its end.
-fn part(value: &[u8], at: usize) -> Option<(&[u8], usize)> {
+fn find_part(value: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let mut fields = Fields::new(value.get(at..)?);
     while let Some(field) = fields.next() {
         if let (3, Value::Bytes(message)) = (field.number, field.value) {
@@ -587,11 +597,11 @@ fn part(value: &[u8], at: usize) -> Option<(&[u8], usize)> {
     None
 }
 
-fn bound(bucket: &[u8]) -> f64 {
-    double(bucket, 2)
+fn upper_bound(bucket: &[u8]) -> f64 {
+    read_double(bucket, 2)
 }
 
-fn double(message: &[u8], number: u32) -> f64 {
+fn read_double(message: &[u8], number: u32) -> f64 {
     f64::from_bits(field::fixed64(message, number))
 }
 
@@ -623,7 +633,7 @@ fn check_label(label: &[u8]) -> Result<(), Problem> {
 }
 
 /// Checks that a message is well formed.
-fn whole(message: &[u8]) -> Result<(), Problem> {
+fn check_well_formed(message: &[u8]) -> Result<(), Problem> {
     let mut fields = Fields::new(message);
     fields.by_ref().for_each(drop);
     fields.finish().map_err(|_| Problem::Wire)

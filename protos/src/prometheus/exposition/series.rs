@@ -34,7 +34,7 @@ impl SeriesSink for () {
 
 /// Parses the series at `start` and returns its end.
 #[inline]
-pub(super) fn walk<S: SeriesSink>(
+pub(super) fn walk_series<S: SeriesSink>(
     line: &[u8],
     start: usize,
     dialect: TextDialect,
@@ -52,7 +52,7 @@ pub(super) fn walk<S: SeriesSink>(
         skip_whitespace(line, end, dialect)
     };
     match (line.get(brace), named) {
-        (Some(b'{'), _) => braces(line, brace + 1, dialect, named, sink),
+        (Some(b'{'), _) => walk_labels(line, brace + 1, dialect, named, sink),
         (_, true) => Ok(end),
         (_, false) => Err(LineError::new(start, Problem::MetricName)),
     }
@@ -77,7 +77,7 @@ pub(super) fn walk_exemplar<S: SeriesSink>(
 }
 
 /// Parses from after `{` to after `}`. One entry may be a quoted metric name.
-fn braces<S: SeriesSink>(
+fn walk_labels<S: SeriesSink>(
     line: &[u8],
     start: usize,
     dialect: TextDialect,
@@ -93,6 +93,7 @@ fn braces<S: SeriesSink>(
                 Err(LineError::new(at, Problem::MetricName))
             };
         }
+
         let (name, end) = label_name(line, at)?;
         let next = skip_whitespace(line, end, dialect);
         if line.get(at) == Some(&b'"') && matches!(line.get(next), Some(b',' | b'}')) {
@@ -105,6 +106,7 @@ fn braces<S: SeriesSink>(
             at = skip_whitespace(line, next + comma, dialect);
             continue;
         }
+
         at = label_value(line, next, dialect, name, sink)?;
         at = next_label(line, at, dialect)?;
     }
@@ -114,7 +116,7 @@ fn braces<S: SeriesSink>(
 #[inline]
 fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
     if line.get(at) == Some(&b'"') {
-        let (name, end) = quoted(line, at)?;
+        let (name, end) = read_quoted(line, at)?;
         return if name.is_empty() {
             Err(LineError::new(at, Problem::EmptyName))
         } else {
@@ -144,7 +146,7 @@ fn label_value<S: SeriesSink>(
     if line.get(quote) != Some(&b'"') {
         return Err(LineError::new(quote, Problem::LabelValue));
     }
-    let (value, end) = quoted(line, quote)?;
+    let (value, end) = read_quoted(line, quote)?;
     sink.label(name, value);
     Ok(end)
 }
@@ -162,7 +164,7 @@ fn next_label(line: &[u8], at: usize, dialect: TextDialect) -> Result<usize, Lin
 
 /// Returns the content of the quoted string at `at`, and its end.
 #[inline]
-pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
+pub(super) fn read_quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
     let mut bits = 0;
     let mut end = at + 1;
     loop {

@@ -94,7 +94,7 @@ impl FamilyBlock {
             text.push_str("# HELP ");
             text.push_str(name);
             text.push(' ');
-            escape(&mut text, help, &['\\', '\n']);
+            write_escaped(&mut text, help, &['\\', '\n']);
             text.push('\n');
         }
         // Writing to a `String` cannot fail.
@@ -137,11 +137,11 @@ impl FamilyWriter<'_> {
             text.push(if index == 0 { '{' } else { ',' });
             text.push_str(&sanitize_name(name, b""));
             text.push_str("=\"");
-            escape(text, value, &['\\', '\n', '"']);
+            write_escaped(text, value, &['\\', '\n', '"']);
             text.push('"');
         }
         text.push_str(if labels.is_empty() { " " } else { "} " });
-        number(text, value);
+        write_number(text, value);
     }
 }
 
@@ -165,7 +165,7 @@ fn sanitize_name<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
 }
 
 /// Appends `text`, escaping the `special` characters.
-fn escape(out: &mut String, text: &str, special: &[char]) {
+fn write_escaped(out: &mut String, text: &str, special: &[char]) {
     let mut rest = text;
     while let Some(at) = rest.find(special) {
         let (plain, found) = rest.split_at(at);
@@ -182,7 +182,7 @@ fn escape(out: &mut String, text: &str, special: &[char]) {
 }
 
 /// Appends the shortest representation that round-trips.
-fn number(out: &mut String, value: f64) {
+fn write_number(out: &mut String, value: f64) {
     let size = value.abs();
     let _ = match value {
         _ if value.is_nan() => write!(out, "NaN"),

@@ -40,12 +40,14 @@ impl BucketBuffers {
         if scale < i64::from(SCHEMA_MIN) {
             return false;
         }
+
         let coarser = (scale - i64::from(SCHEMA_MAX)).clamp(0, 63) as u32;
         for (number, side) in [(8, &mut self.positive), (9, &mut self.negative)] {
             side.clear();
             let buckets = field::bytes(point, number).unwrap_or_default();
-            merge(side, buckets, coarser);
+            merge_buckets(side, buckets, coarser);
         }
+
         let threshold = f64::from_bits(field::fixed64(point, 14));
         write_varint(out, 1, field::fixed64(point, 4));
         write_double(out, 3, f64::from_bits(field::fixed64(point, 5)));
@@ -73,6 +75,7 @@ impl BucketBuffers {
             self.packed.extend_from_slice(&bits.to_le_bytes());
             bounds += 1;
         }
+
         let mut counts = 0usize;
         for (index, count) in fixed64s(point, 6).enumerate() {
             counts += 1;
@@ -83,6 +86,7 @@ impl BucketBuffers {
         if counts != bounds + 1 {
             return false;
         }
+
         let custom_values = std::mem::take(&mut self.packed);
         write_varint(out, 1, field::fixed64(point, 4));
         write_double(out, 3, f64::from_bits(field::fixed64(point, 5)));
@@ -98,11 +102,12 @@ impl BucketBuffers {
 
 /// Adds the buckets of one side, merging `2^coarser` into one. OTLP indexes a bucket by its lower
 /// bound, Prometheus by its upper bound.
-fn merge(side: &mut SpanBuffers, buckets: &[u8], coarser: u32) {
+fn merge_buckets(side: &mut SpanBuffers, buckets: &[u8], coarser: u32) {
     let offset = i64::from(unzigzag32(field::varint(buckets, 1)));
-    let (mut index, mut sum) = (0, 0u64);
-    for (place, count) in varints(buckets, 2).enumerate() {
-        let at = ((offset + place as i64) >> coarser) + 1;
+    let mut index = 0;
+    let mut sum = 0u64;
+    for (position, count) in varints(buckets, 2).enumerate() {
+        let at = ((offset + position as i64) >> coarser) + 1;
         if at != index && sum > 0 {
             side.add(index, sum);
             sum = 0;

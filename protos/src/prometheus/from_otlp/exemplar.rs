@@ -22,29 +22,30 @@ pub(super) struct EncodedExemplar {
 
 /// Returns the exemplars in field `number` of a data point, sorted by time. The point's timestamp
 /// is the default.
-pub(super) fn of_point(
+pub(super) fn read_all(
     point: &[u8],
     number: u32,
     time: i64,
     set: &mut LabelSet,
 ) -> Vec<EncodedExemplar> {
     let mut exemplars: Vec<EncodedExemplar> = field::all(point, number)
-        .filter_map(|message| read(message, time, set))
+        .filter_map(|message| read_exemplar(message, time, set))
         .collect();
     exemplars.sort_by_key(|exemplar| exemplar.time);
     exemplars
 }
 
-fn read(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<EncodedExemplar> {
-    let (mut value, mut time) = (0.0, 0);
+fn read_exemplar(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<EncodedExemplar> {
+    let mut value = 0.0;
+    let mut time = 0;
     set.clear();
     for found in Fields::new(message) {
         match (found.number, found.value) {
             (2, Value::Fixed64(nanoseconds)) => time = (nanoseconds / 1_000_000) as i64,
             (3, Value::Fixed64(bits)) => value = f64::from_bits(bits),
             (6, Value::Fixed64(integer)) => value = integer as i64 as f64,
-            (5, Value::Bytes(id)) => identify(set, "trace_id", id),
-            (4, Value::Bytes(id)) => identify(set, "span_id", id),
+            (5, Value::Bytes(id)) => push_id_label(set, "trace_id", id),
+            (4, Value::Bytes(id)) => push_id_label(set, "span_id", id),
             _ => {}
         }
     }
@@ -59,7 +60,7 @@ fn read(message: &[u8], point_time: i64, set: &mut LabelSet) -> Option<EncodedEx
     })
 }
 
-fn identify(set: &mut LabelSet, name: &str, id: &[u8]) {
+fn push_id_label(set: &mut LabelSet, name: &str, id: &[u8]) {
     if id.iter().all(|byte| *byte == 0) {
         return;
     }

@@ -58,6 +58,7 @@ impl LabelOrderCache {
         {
             return false;
         }
+
         let found = self.orders.iter().position(|order| {
             let mut keys = order.keys.iter().zip(attributes.iter());
             (order.keys.len(), order.shared_labels) == (attributes.len(), shared.len())
@@ -73,6 +74,7 @@ impl LabelOrderCache {
                 self.orders.insert(0, order);
             }
         }
+
         let Some(labels) = &self.orders[0].labels else {
             return false;
         };
@@ -109,11 +111,12 @@ impl LabelOrder {
             .enumerate()
             .filter(|(_, name)| !name.is_empty() && name != NAME)
             .map(|(source, name)| OrderedLabel {
-                position: LabelPosition::of(&name, bound_name),
+                position: LabelPosition::new(&name, bound_name),
                 name,
                 source,
             })
             .collect();
+
         labels.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let is_unique = labels.is_sorted_by(|a, b| a.name < b.name);
         Self {

@@ -97,7 +97,7 @@ fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
     let name = if suffixes {
         with_suffixes(metric)
     } else {
-        join(metric.name(), |character| {
+        join_words(metric.name(), |character| {
             is_word(character) || character == '_' || character == ':'
         })
     };
@@ -109,7 +109,9 @@ fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
 }
 
 fn with_suffixes(metric: Metric<'_>) -> String {
-    let mut words: Vec<Cow<'_, str>> = words(metric.name(), is_word).map(Cow::Borrowed).collect();
+    let mut words: Vec<Cow<'_, str>> = split_words(metric.name(), is_word)
+        .map(Cow::Borrowed)
+        .collect();
     let (unit, per) = unit_words(metric.unit());
     if !unit.is_empty() && !words.contains(&Cow::Borrowed(unit.as_str())) {
         words.push(Cow::Owned(unit));
@@ -142,7 +144,7 @@ fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
         return String::new();
     }
     let found = table.iter().find(|(ucum, _)| *ucum == unit);
-    join(found.map_or(unit, |(_, word)| word), is_word)
+    join_words(found.map_or(unit, |(_, word)| word), is_word)
 }
 
 /// The translated names of recent metrics.
@@ -165,10 +167,12 @@ impl MetricNameCache {
         is_monotonic: bool,
         suffixes: bool,
     ) -> Arc<str> {
-        let (name, unit) = (metric.name(), metric.unit());
+        let name = metric.name();
+        let unit = metric.unit();
         if name.len() + unit.len() > Self::KEY_BYTES_MAX {
             return self.rules.metric_name(metric, suffixes).into();
         }
+
         let is_gauge = metric.kind() == Some(MetricKind::Gauge);
         self.key.clear();
         self.key
@@ -179,6 +183,7 @@ impl MetricNameCache {
         if let Some(translated) = self.names.get(&self.key) {
             return translated.clone();
         }
+
         if self.names.len() == Self::NAMES_MAX {
             self.names.clear();
         }
@@ -238,13 +243,13 @@ fn is_word(character: char) -> bool {
 }
 
 /// Splits a string at disallowed characters.
-fn words(text: &str, may: impl Fn(char) -> bool) -> impl Iterator<Item = &str> {
-    text.split(move |character| !may(character))
+fn split_words(text: &str, is_allowed: impl Fn(char) -> bool) -> impl Iterator<Item = &str> {
+    text.split(move |character| !is_allowed(character))
         .filter(|word| !word.is_empty())
 }
 
-fn join(text: &str, may: impl Fn(char) -> bool) -> String {
-    words(text, may).collect::<Vec<_>>().join("_")
+fn join_words(text: &str, is_allowed: impl Fn(char) -> bool) -> String {
+    split_words(text, is_allowed).collect::<Vec<_>>().join("_")
 }
 
 #[cfg(test)]
@@ -324,6 +329,7 @@ mod tests {
             ("größe.x", "", gauge(), "größe_x"),
             ("...", "", gauge(), ""),
         ];
+
         for (given, unit, data, expected) in table {
             assert_eq!(name(given, unit, data, true), expected, "{given}");
         }

@@ -18,7 +18,8 @@ impl Converter {
             Kind::Summary => "quantile",
             _ => "le",
         };
-        let (attributes, labels) = (&request.point_attributes, &mut self.point_labels);
+        let attributes = &request.point_attributes;
+        let labels = &mut self.point_labels;
         // The cache identifies the shared labels by their number, which scope attributes defeat.
         if !request.options.resource_labels
             && self.shared.len() <= FIXED_LABELS
@@ -28,6 +29,7 @@ impl Converter {
         {
             return;
         }
+
         self.set.clear();
         for (name, value) in &self.shared {
             self.set.push(name, value);
@@ -53,6 +55,7 @@ impl Converter {
         let PointFields { times, value, .. } = fields;
         self.label_point(request, point);
         self.record_time(times.time);
+
         match point.kind() {
             Kind::Sum if is_monotonic => {
                 let exemplars = self.exemplars(point, fields);
@@ -61,14 +64,14 @@ impl Converter {
             Kind::Gauge | Kind::Sum => self.number(request, value, times.without_start(), &[]),
             Kind::Histogram if request.options.custom_buckets => {
                 self.native.clear();
-                let is_good = self.buckets.custom(point.bytes(), &mut self.native);
-                self.histogram(request, is_good, point, fields)
+                let is_valid = self.buckets.custom(point.bytes(), &mut self.native);
+                self.histogram(request, is_valid, point, fields)
             }
             Kind::Histogram => self.classic(request, name, point, fields),
             Kind::ExponentialHistogram => {
                 self.native.clear();
-                let is_good = self.buckets.exponential(point.bytes(), &mut self.native);
-                self.histogram(request, is_good, point, fields)
+                let is_valid = self.buckets.exponential(point.bytes(), &mut self.native);
+                self.histogram(request, is_valid, point, fields)
             }
             Kind::Summary => self.summary(request, name, point, fields),
         }
@@ -77,7 +80,7 @@ impl Converter {
     #[inline]
     fn exemplars(&mut self, point: DataPoint<'_>, fields: PointFields) -> Vec<EncodedExemplar> {
         fields.exemplars.map_or_else(Vec::new, |number| {
-            exemplar::of_point(point.bytes(), number, fields.times.time, &mut self.exemplar)
+            exemplar::read_all(point.bytes(), number, fields.times.time, &mut self.exemplar)
         })
     }
 
@@ -107,6 +110,7 @@ impl Converter {
                 .sample_of_slices(labels, value, times.time, times.start);
             return Ok(());
         }
+
         self.encode()?;
         let zero = self.begins(request, times);
         let mut parts = self.writer.begin(&self.labels);
@@ -132,15 +136,16 @@ impl Converter {
     fn histogram(
         &mut self,
         request: &mut ResourceContext<'_, '_>,
-        is_good: bool,
+        is_valid: bool,
         point: DataPoint<'_>,
         fields: PointFields,
     ) -> Result<(), OutputLimitError> {
         let times = fields.times;
-        if !is_good && !times.is_stale {
+        if !is_valid && !times.is_stale {
             self.dropped.histogram += 1;
             return Ok(());
         }
+
         self.encode()?;
         let exemplars = self.exemplars(point, fields);
         let zero = self.begins(request, times).filter(|_| !times.is_stale);
@@ -149,6 +154,7 @@ impl Converter {
             let empty = without_observations(&self.native);
             parts = parts.histogram(&empty, start, None);
         }
+
         let encoded: &[u8] = if times.is_stale {
             &STALE_HISTOGRAM[..]
         } else {
@@ -170,16 +176,20 @@ impl Converter {
         point: DataPoint<'_>,
         fields: PointFields,
     ) -> Result<(), OutputLimitError> {
-        let (bytes, times, count) = (point.bytes(), fields.times, fields.value);
+        let bytes = point.bytes();
+        let times = fields.times;
+        let count = fields.value;
         if let Some(sum) = fields.sum {
             self.set_suffixed_name(name, "_sum");
             self.number(request, sum, times, &[])?;
         }
         self.set_suffixed_name(name, "_count");
         self.number(request, count, times, &[])?;
+
         let mut exemplars = self.exemplars(point, fields);
         exemplars.sort_by(|a, b| a.value.total_cmp(&b.value));
         let mut exemplars = &mut exemplars[..];
+
         let mut buckets: Vec<(f64, u64)> = Vec::with_capacity(USUAL_BUCKETS);
         let all = fixed64s(bytes, 7)
             .map(f64::from_bits)
@@ -194,6 +204,7 @@ impl Converter {
             }
             is_equal
         });
+
         self.set_suffixed_name(name, "_bucket");
         let mut below = 0u64;
         for (index, (bound, count)) in buckets.into_iter().enumerate() {
@@ -206,6 +217,7 @@ impl Converter {
             self.point_labels.set_bound(index, bound);
             self.number(request, below as f64, times, inside)?;
         }
+
         exemplars.sort_by_key(|exemplar| exemplar.time);
         self.point_labels.set_infinite_bound();
         self.number(request, count, times, exemplars)
@@ -218,7 +230,8 @@ impl Converter {
         point: DataPoint<'_>,
         fields: PointFields,
     ) -> Result<(), OutputLimitError> {
-        let (bytes, times) = (point.bytes(), fields.times);
+        let bytes = point.bytes();
+        let times = fields.times;
         self.set_suffixed_name(name, "_sum");
         self.number(request, fields.sum.unwrap_or_default(), times, &[])?;
         self.set_suffixed_name(name, "_count");

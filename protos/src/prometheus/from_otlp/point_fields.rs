@@ -45,14 +45,17 @@ impl PointFields {
     ) -> Self {
         let milliseconds = |nanoseconds: u64| (nanoseconds / 1_000_000) as i64;
         let kind = point.kind();
-        let (attributes_number, exemplars_number) = (kind.attributes(), kind.exemplars());
+        let attributes_number = kind.attributes();
+        let exemplars_number = kind.exemplars();
         let is_number = matches!(kind, Kind::Gauge | Kind::Sum);
         let flags_number = if is_number || kind == Kind::Summary {
             8
         } else {
             10
         };
-        let (mut fields, mut start) = (Self::default(), 0);
+
+        let mut fields = Self::default();
+        let mut start = 0;
         attributes.clear();
         for field in point.fields() {
             match (field.value, field.number) {
@@ -76,6 +79,7 @@ impl PointFields {
                 _ => {}
             }
         }
+
         fields.times.start = (0 < start && start < fields.times.time).then_some(start);
         fields
     }

@@ -48,7 +48,7 @@ pub(super) struct LabelPosition {
 }
 
 impl LabelPosition {
-    pub(super) fn of(name: &str, bound_name: &str) -> Self {
+    pub(super) fn new(name: &str, bound_name: &str) -> Self {
         Self {
             is_before_name: name < NAME,
             is_before_le: name < "le",
@@ -62,7 +62,7 @@ impl PointLabels {
     pub(super) fn reset(&mut self, set: &LabelSet, bound_name: &'static str) {
         self.clear(bound_name);
         for (name, value) in set.iter().filter(|(name, _)| *name != NAME) {
-            self.push(name, LabelPosition::of(name, bound_name), value.as_bytes());
+            self.push(name, LabelPosition::new(name, bound_name), value.as_bytes());
         }
     }
 
@@ -105,8 +105,10 @@ impl PointLabels {
 
     /// Sets `le` or `quantile` to the point's bound with this index.
     pub(super) fn set_bound(&mut self, index: usize, bound: f64) {
-        let (slot, is_le) = (index % CACHED_BOUNDS, self.bound_name == "le");
-        let (cached, key) = (&mut self.bounds[slot], Some((is_le, bound.to_bits())));
+        let slot = index % CACHED_BOUNDS;
+        let is_le = self.bound_name == "le";
+        let cached = &mut self.bounds[slot];
+        let key = Some((is_le, bound.to_bits()));
         if cached.key != key {
             let text = if is_le && bound == f64::INFINITY {
                 "+Inf".to_owned()

@@ -79,6 +79,7 @@ pub(super) fn histogram() -> impl Strategy<Value = Histogram> {
                 before = *count as i64;
                 delta
             });
+
             Histogram {
                 count: Some(if is_float {
                     Count::Float(total as f64)
@@ -188,6 +189,7 @@ pub(super) fn family() -> impl Strategy<Value = client::MetricFamily> {
                 timestamp_ms: time.unwrap_or_default(),
             }
         });
+
         client::MetricFamily {
             name: "family".to_owned(),
             help: "Helps".to_owned(),

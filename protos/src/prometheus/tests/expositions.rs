@@ -9,7 +9,7 @@ use crate::prometheus::messages::{Count, Histogram as Native, client};
 use crate::prometheus::{LabelSet, MetricKind};
 
 /// Parses `body` in chunks of `chunk` bytes and formats each entry as a line.
-fn read(
+fn parse_in_chunks(
     format: Format,
     body: &[u8],
     chunk: usize,
@@ -19,6 +19,7 @@ fn read(
     let mut lines = Vec::new();
     let mut set = LabelSet::new();
     let mut last = Vec::new();
+
     for piece in body.chunks(chunk).map(Some).chain([None]) {
         match piece {
             Some(piece) => parser.feed(piece),
@@ -35,7 +36,7 @@ fn read(
                     if let Entry::Sample(sample) = &entry {
                         last = sample.series.raw().to_vec();
                     }
-                    lines.push(render(&entry, &mut set)?);
+                    lines.push(render_entry(&entry, &mut set)?);
                 }
                 None => break,
             }
@@ -52,7 +53,7 @@ fn labels(set: &LabelSet) -> String {
     labels.join(",")
 }
 
-fn render(entry: &Entry<'_>, set: &mut LabelSet) -> Result<String, String> {
+fn render_entry(entry: &Entry<'_>, set: &mut LabelSet) -> Result<String, String> {
     let time = |time: Option<i64>| time.map(|time| format!(" @{time}")).unwrap_or_default();
     Ok(match entry {
         Entry::Help { family, help } => format!("help {}: {}", family.plain(), help.plain()),
@@ -102,11 +103,11 @@ fn render(entry: &Entry<'_>, set: &mut LabelSet) -> Result<String, String> {
     })
 }
 
-fn good(format: Format, body: &str) -> Vec<String> {
-    let whole = read(format, body.as_bytes(), usize::MAX, Options::default());
+fn parse_valid(format: Format, body: &str) -> Vec<String> {
+    let whole = parse_in_chunks(format, body.as_bytes(), usize::MAX, Options::default());
     for chunk in [1, 2, 3, 7] {
         assert_eq!(
-            read(format, body.as_bytes(), chunk, Options::default()),
+            parse_in_chunks(format, body.as_bytes(), chunk, Options::default()),
             whole,
             "{body}"
         );
@@ -169,7 +170,7 @@ fn text_is_read() {
         ),
     ];
     for (body, expected) in table {
-        assert_eq!(good(Format::Text, body), *expected, "{body}");
+        assert_eq!(parse_valid(Format::Text, body), *expected, "{body}");
     }
 }
 
@@ -218,7 +219,7 @@ fn open_metrics_is_read() {
         ),
     ];
     for (body, expected) in table {
-        assert_eq!(good(Format::OpenMetrics, body), *expected, "{body}");
+        assert_eq!(parse_valid(Format::OpenMetrics, body), *expected, "{body}");
     }
 }
 
@@ -299,6 +300,7 @@ fn errors_have_line_and_column() {
         ),
         (OpenMetrics, "a 1 # {} \n# EOF\n", Problem::Value, 1, 10),
     ];
+
     for (format, body, problem, line, column) in table {
         for chunk in [usize::MAX, 1] {
             let mut parser = Parser::new(format, Options::default());
@@ -320,16 +322,17 @@ fn errors_have_line_and_column() {
             );
         }
     }
+
     let invalid = [
         b"a{b=\"\xff\"} 1\n".as_slice(),
         b"a{b=\"\\\xff\"} 1\n",
         b"# HELP a \xc3(\n",
     ];
     for body in invalid {
-        let error = read(Format::Text, body, 100, Options::default()).unwrap_err();
+        let error = parse_in_chunks(Format::Text, body, 100, Options::default()).unwrap_err();
         assert!(error.contains("not UTF-8"), "{error}");
     }
-    let error = read(
+    let error = parse_in_chunks(
         Format::Text,
         b"a{b=\"1\",b=\"2\"} 1\n",
         100,
@@ -346,33 +349,35 @@ fn size_limit_applies_per_line() {
     };
     let body = "a{b=\"0123456789\"} 1\n".repeat(1000);
     assert_eq!(
-        read(Format::Text, body.as_bytes(), 10, options).map(|lines| lines.len()),
+        parse_in_chunks(Format::Text, body.as_bytes(), 10, options).map(|lines| lines.len()),
         Ok(1000)
     );
+
     let long = format!("a 1\nb{{c=\"{}\"}} 1\n", "x".repeat(100));
     // The limit also applies to an unterminated line or quote.
     let endless = format!("a 1\nb{{c=\"{}", "x\n".repeat(100));
     for body in [long, endless] {
         for chunk in [1, 1000] {
-            let error = read(Format::Text, body.as_bytes(), chunk, options).unwrap_err();
+            let error = parse_in_chunks(Format::Text, body.as_bytes(), chunk, options).unwrap_err();
             assert!(
                 error.contains("line 2") && error.contains("more than 64 bytes"),
                 "{error}"
             );
         }
     }
+
     let family = client::MetricFamily {
         name: "a".to_owned(),
         help: "x".repeat(100),
         ..client::MetricFamily::default()
     };
     let body = family.encode_length_delimited_to_vec();
-    let error = read(Format::Protobuf, &body, 1, options).unwrap_err();
+    let error = parse_in_chunks(Format::Protobuf, &body, 1, options).unwrap_err();
     assert!(error.contains("more than 64 bytes"), "{error}");
 }
 
 #[test]
-fn wrong_series_hint_is_harmless() {
+fn mismatched_series_hint_is_harmless() {
     let guesses = [
         ("a", "a{b=\"1\"} 2\n", "__name__=a,b=1 2"),
         ("a", "a {b=\"1\"} 2\n", "__name__=a,b=1 2"),
@@ -385,7 +390,10 @@ fn wrong_series_hint_is_harmless() {
         let mut parser = Parser::new(Format::Text, Options::default());
         parser.feed(line.as_bytes());
         let entry = parser.next_expecting(guess.as_bytes()).unwrap().unwrap();
-        assert_eq!(render(&entry, &mut LabelSet::new()).unwrap(), expected);
+        assert_eq!(
+            render_entry(&entry, &mut LabelSet::new()).unwrap(),
+            expected
+        );
     }
 }
 
@@ -468,9 +476,12 @@ fn protobuf(families: &[client::MetricFamily], options: Options) -> Vec<String> 
         .iter()
         .flat_map(client::MetricFamily::encode_length_delimited_to_vec)
         .collect();
-    let whole = read(Format::Protobuf, &body, usize::MAX, options);
+    let whole = parse_in_chunks(Format::Protobuf, &body, usize::MAX, options);
     for chunk in [1, 2, 3, 7, 50] {
-        assert_eq!(read(Format::Protobuf, &body, chunk, options), whole);
+        assert_eq!(
+            parse_in_chunks(Format::Protobuf, &body, chunk, options),
+            whole
+        );
     }
     whole.unwrap()
 }
@@ -563,13 +574,14 @@ fn protobuf_without_a_type_is_a_counter() {
 #[test]
 fn malformed_protobuf_is_reported() {
     let whole = family("c", 0, counter(4.0)).encode_length_delimited_to_vec();
-    let cut = read(
+    let cut = parse_in_chunks(
         Format::Protobuf,
         &whole[..whole.len() - 1],
         1000,
         Options::default(),
     );
     assert!(cut.unwrap_err().contains("unexpected end of exposition"));
+
     let mut bad = native();
     bad.positive_delta.push(1);
     let metric = client::Metric {
@@ -577,8 +589,9 @@ fn malformed_protobuf_is_reported() {
         ..client::Metric::default()
     };
     let body = family("h", 4, metric).encode_length_delimited_to_vec();
-    let error = read(Format::Protobuf, &body, 1000, Options::default()).unwrap_err();
+    let error = parse_in_chunks(Format::Protobuf, &body, 1000, Options::default()).unwrap_err();
     assert!(error.contains("native histogram"), "{error}");
+
     let table: &[(&[u8], &str)] = &[
         (b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "malformed"),
         (b"\x02\x22\x00", "must come before"),
@@ -590,7 +603,8 @@ fn malformed_protobuf_is_reported() {
     ];
     for (body, expected) in table {
         for chunk in [1, 1000] {
-            let error = read(Format::Protobuf, body, chunk, Options::default()).unwrap_err();
+            let error =
+                parse_in_chunks(Format::Protobuf, body, chunk, Options::default()).unwrap_err();
             assert!(error.contains(expected), "{error}, not {expected}");
         }
     }
@@ -614,6 +628,7 @@ fn exposition_is_written() {
         .sample("_bucket", &[("le", "+Inf")], 2.0)
         .sample("_sum", &[], f64::NAN)
         .sample("_count", &[], 2.0);
+
     let expected = r#"# HELP _1_a:b x
 # TYPE _1_a:b histogram
 _1_a:b_bucket{le="+Inf"} 2
@@ -664,7 +679,7 @@ proptest! {
             })
             .collect();
         let text = page.finish();
-        let read = read(Format::Text, text.as_bytes(), usize::MAX, Options::default());
+        let read = parse_in_chunks(Format::Text, text.as_bytes(), usize::MAX, Options::default());
         prop_assert_eq!(read, Ok(expected), "{}", text);
     }
 
@@ -674,8 +689,8 @@ proptest! {
         format in prop_oneof![Just(Format::Text), Just(Format::OpenMetrics)],
         chunk in 1usize..40,
     ) {
-        let whole = read(format, &body, usize::MAX, Options::default());
-        prop_assert_eq!(read(format, &body, chunk, Options::default()), whole);
+        let whole = parse_in_chunks(format, &body, usize::MAX, Options::default());
+        prop_assert_eq!(parse_in_chunks(format, &body, chunk, Options::default()), whole);
     }
 
     #[test]
@@ -695,8 +710,8 @@ proptest! {
                 *old = byte;
             }
         }
-        let whole = read(Format::Protobuf, &body, usize::MAX, Options::default());
+        let whole = parse_in_chunks(Format::Protobuf, &body, usize::MAX, Options::default());
         prop_assert!(!is_whole || whole.is_ok(), "{:?}", whole);
-        prop_assert_eq!(read(Format::Protobuf, &body, chunk, Options::default()), whole);
+        prop_assert_eq!(parse_in_chunks(Format::Protobuf, &body, chunk, Options::default()), whole);
     }
 }

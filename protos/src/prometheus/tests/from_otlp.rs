@@ -73,6 +73,7 @@ pub(super) fn render(body: &[u8]) -> String {
             value.to_string()
         }
     };
+
     for series in series(body) {
         write!(text, "{}", series.labels()).unwrap();
         for sample in series.samples() {
@@ -112,6 +113,7 @@ pub(super) fn render(body: &[u8]) -> String {
         }
         text.push('\n');
     }
+
     for metadata in field::all(body, 3) {
         let kind = MetricKind::from_number(field::varint(metadata, 1));
         let [family, help, unit] = [2, 4, 5].map(|number| field::text(metadata, number));
@@ -128,7 +130,7 @@ fn spans(spans: &[messages::BucketSpan]) -> Vec<(i32, u32)> {
 }
 
 #[track_caller]
-fn golden(metrics: &str, options: Options, expected: &str) {
+fn assert_converted(metrics: &str, options: Options, expected: &str) {
     let converted = convert(&request(&shop(), metrics), options);
     let expected: String = expected
         .lines()
@@ -155,19 +157,19 @@ const COUNTER: &str = r#"{"name": "requests", "unit": "1", "sum": {"aggregationT
 
 #[test]
 fn numbers_become_gauges_and_counters() {
-    golden(
+    assert_converted(
         GAUGE,
         BARE,
         r#"{__name__="queue_length", instance="1", job="eu/shop", n="7", queue_name="q"} -3@2
            {__name__="queue_length", instance="1", job="eu/shop"} stale@3"#,
     );
-    golden(
+    assert_converted(
         COUNTER,
         BARE,
         r#"{__name__="requests_total", instance="1", job="eu/shop"} 4@5>1 #[("span_id", "0102030405060708"), ("trace_id", "000102030405060708090a0b0c0d0e0f"), ("user_id", "u")] 2@4"#,
     );
     let falls = COUNTER.replace("\"isMonotonic\": true,", "");
-    golden(
+    assert_converted(
         &falls,
         BARE,
         r#"{__name__="requests", instance="1", job="eu/shop"} 4@5"#,
@@ -193,7 +195,8 @@ fn resources_and_scopes_become_series_and_labels() {
         .trim_end()
         .trim_end_matches(',');
     let plain = format!("{plain}}}]}}}}");
-    golden(
+
+    assert_converted(
         &plain,
         everything,
         r##"{__name__="target_info", host_name="h", instance="1", job="eu/shop", service_instance_id="1", service_name="shop", service_namespace="eu"} 1@99
@@ -203,7 +206,7 @@ fn resources_and_scopes_become_series_and_labels() {
             # otel_scope_info gauge "" ""
             # requests counter "1" """##,
     );
-    golden(
+    assert_converted(
         &plain,
         Options::default(),
         r#"{__name__="target_info", host_name="h", instance="1", job="eu/shop"} 1@99
@@ -218,7 +221,7 @@ fn point_attributes_override_derived_labels() {
                        {"key": "a.b", "value": {"stringValue": "1"}},
                        {"key": "a_b", "value": {"stringValue": "2"}},
                        {"key": "instance", "value": {"stringValue": ""}}]}]}}"#;
-    golden(metric, BARE, r#"{__name__="x", a_b="1;2", job="own"} 1@1"#);
+    assert_converted(metric, BARE, r#"{__name__="x", a_b="1;2", job="own"} 1@1"#);
 }
 
 const HISTOGRAM: &str = r#"{"name": "latency", "unit": "s", "histogram": {"aggregationTemporality": 2,
@@ -229,7 +232,7 @@ const HISTOGRAM: &str = r#"{"name": "latency", "unit": "s", "histogram": {"aggre
 
 #[test]
 fn histograms_become_classic_series() {
-    golden(
+    assert_converted(
         HISTOGRAM,
         BARE,
         r#"{__name__="latency_seconds_sum", instance="1", job="eu/shop"} 7.5@5>1
@@ -241,7 +244,7 @@ fn histograms_become_classic_series() {
     );
     let ended = r#"{"name": "h", "histogram": {"aggregationTemporality": 2, "dataPoints": [
         {"timeUnixNano": "5000000", "flags": 1, "bucketCounts": ["0", "0"], "explicitBounds": [1]}]}}"#;
-    golden(
+    assert_converted(
         ended,
         BARE,
         r#"{__name__="h_count", instance="1", job="eu/shop"} stale@5
@@ -256,7 +259,7 @@ fn bucket_series_have_one_sample_and_exemplars_in_time_order() {
         {"timeUnixNano": "5000000", "count": "6", "bucketCounts": ["1", "2", "3"], "explicitBounds": [5, 5],
          "exemplars": [{"timeUnixNano": "1000000", "asInt": "2"}, {"timeUnixNano": "2000000", "asInt": "1"},
                        {"timeUnixNano": "3000000", "asInt": "9"}, {"timeUnixNano": "4000000", "asInt": "8"}]}]}}"#;
-    golden(
+    assert_converted(
         metric,
         BARE,
         r#"{__name__="h_count", instance="1", job="eu/shop"} 6@5
@@ -271,7 +274,7 @@ fn histograms_become_custom_buckets() {
         custom_buckets: true,
         ..BARE
     };
-    golden(
+    assert_converted(
         HISTOGRAM,
         native,
         r#"{__name__="latency_seconds", instance="1", job="eu/shop"} [6 sum 7.5 schema -53 zero None<0e0 +[(0, 4)][1, -1, 2, 1] -[][] [0.5, 1.0, 2.5]]@5 #[] 1@3 #[] 9@4"#,
@@ -285,7 +288,7 @@ fn histograms_become_custom_buckets() {
         .unwrap()
         .trim_end()
         .trim_end_matches(',');
-    golden(
+    assert_converted(
         &format!("{gaps}}}]}}}}"),
         native,
         r#"{__name__="latency_seconds", instance="1", job="eu/shop"} [6 sum 7.5 schema -53 zero None<0e0 +[(4, 1)][6] -[][] [1.0, 2.0, 3.0, 4.0]]@5"#,
@@ -305,7 +308,7 @@ fn exponential(scale: i32, positive: &str, count: u64) -> String {
 fn exponential_histograms_become_native_ones() {
     // Prometheus indexes by upper bound, so indexes are one higher than in OTLP.
     let dense = r#"{"offset": -1, "bucketCounts": ["1", "0", "0", "3", "0", "0", "0", "2", "0"]}"#;
-    golden(
+    assert_converted(
         &exponential(1, dense, 9),
         BARE,
         r#"{__name__="e", instance="1", job="eu/shop"} [9 sum 7 schema 1 zero Some(Int(1))<1e-128 +[(0, 4), (3, 1)][1, -1, 0, 3, -1] -[(-1, 1)][2] []]@5"#,
@@ -319,7 +322,7 @@ fn exponential_histograms_become_native_ones() {
         "{coarse}"
     );
     let ended = exponential(1, dense, 9).replace("\"sum\"", "\"flags\": 1, \"sum\"");
-    golden(
+    assert_converted(
         &ended,
         BARE,
         r#"{__name__="e", instance="1", job="eu/shop"} [0 sum stale schema 0 zero Some(Int(0))<0e0 +[][] -[][] []]@5"#,
@@ -331,7 +334,7 @@ fn summaries_have_quantiles() {
     let summary = r#"{"name": "s", "unit": "ms", "summary": {"dataPoints": [{"timeUnixNano": "5000000",
         "startTimeUnixNano": "1000000", "count": "2", "sum": 3,
         "quantileValues": [{"quantile": 0.5, "value": 1}, {"quantile": 1, "value": 2}]}]}}"#;
-    golden(
+    assert_converted(
         summary,
         BARE,
         r#"{__name__="s_milliseconds_sum", instance="1", job="eu/shop"} 3@5>1
@@ -348,12 +351,12 @@ fn unrepresentable_points_are_counted() {
         "\"aggregationTemporality\": 1",
     );
     let unnamed = GAUGE.replace("queue.length", "...");
-    let wrong = exponential(0, r#"{"offset": 0, "bucketCounts": ["1"]}"#, 9);
+    let inconsistent = exponential(0, r#"{"offset": 0, "bucketCounts": ["1"]}"#, 9);
     let coarse = exponential(-5, r#"{"offset": 0, "bucketCounts": ["6"]}"#, 9);
     let metrics = [
         delta,
         unnamed,
-        wrong,
+        inconsistent,
         coarse,
         "{\"name\": \"empty\"}".to_owned(),
     ]
@@ -434,6 +437,7 @@ fn colliding_attributes_are_joined() {
         let body = request(&attribute("host.name", "h"), &metric(attributes));
         render(&convert(&body, options).body)
     };
+
     for (attributes, expected) in [
         // Joined in key order, not wire order.
         (&[("a_b", "3"), ("a.b", "2"), ("a-b", "1")][..], "1;2;3"),
@@ -444,6 +448,7 @@ fn colliding_attributes_are_joined() {
         let expected = format!("{{__name__=\"x\", a_b=\"{expected}\"}} 1@1\n");
         assert_eq!(labels(attributes, BARE), expected);
     }
+
     let with_resource = Options {
         resource_labels: true,
         ..BARE

@@ -11,7 +11,7 @@ use crate::prometheus::{
 };
 use crate::{Budget, WireErrorKind};
 
-fn set(labels: &[v1::Label]) -> LabelSet {
+fn label_set(labels: &[v1::Label]) -> LabelSet {
     labels
         .iter()
         .map(|label| (&label.name, &label.value))
@@ -29,10 +29,11 @@ pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
             unit: &metadata.unit,
         });
     }
+
     let start = |start: i64| (start != 0).then_some(start);
     for series in &request.timeseries {
         let mut labels = Vec::new();
-        set(&series.labels).encode(&mut labels).unwrap();
+        label_set(&series.labels).encode(&mut labels).unwrap();
         if let ([sample], [], []) = (
             &series.samples[..],
             &series.exemplars[..],
@@ -46,6 +47,7 @@ pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
             );
             continue;
         }
+
         let mut parts = writer.begin(&labels);
         for sample in &series.samples {
             parts = parts.sample(
@@ -68,7 +70,7 @@ pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
         }
         for exemplar in &series.exemplars {
             let mut labels = Vec::new();
-            set(&exemplar.labels).encode(&mut labels).unwrap();
+            label_set(&exemplar.labels).encode(&mut labels).unwrap();
             parts = parts.exemplar(&labels, exemplar.value, exemplar.timestamp);
         }
         parts.finish();
@@ -76,9 +78,10 @@ pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
     writer.take()
 }
 
-fn count(request: &v1::WriteRequest) -> Written {
-    let sum =
-        |of: fn(&v1::TimeSeries) -> usize| request.timeseries.iter().map(of).sum::<usize>() as u64;
+fn count_written(request: &v1::WriteRequest) -> Written {
+    let sum = |count: fn(&v1::TimeSeries) -> usize| {
+        request.timeseries.iter().map(count).sum::<usize>() as u64
+    };
     let has_start = |start: i64| usize::from(start != 0);
     let starts = |series: &v1::TimeSeries| {
         let samples = series.samples.iter().map(|sample| sample.start_timestamp);
@@ -98,7 +101,7 @@ proptest! {
     #[test]
     fn written_request_decodes_and_is_accepted(request in arbitrary::request()) {
         let (body, written) = write(&request);
-        prop_assert_eq!(written, count(&request));
+        prop_assert_eq!(written, count_written(&request));
         prop_assert_eq!(&v1::WriteRequest::decode(&body[..]).unwrap(), &request);
         let accepted = accept(Version::V1, &body, &Budget::default()).unwrap();
         prop_assert_eq!(accepted, Accepted { written, ..Accepted::default() });
@@ -145,7 +148,7 @@ proptest! {
         symbols.sort();
         symbols.dedup();
         prop_assert_eq!(symbols.len(), decoded.symbols.len(), "each symbol once");
-        let symbol = |place: &u32| decoded.symbols[*place as usize].clone();
+        let symbol = |symbol_ref: &u32| decoded.symbols[*symbol_ref as usize].clone();
         for (series, old) in decoded.timeseries.iter().zip(&request.timeseries) {
             let labels: Vec<String> = series.labels_refs.iter().map(symbol).collect();
             let expected: Vec<String> = old
@@ -195,8 +198,8 @@ proptest! {
                 // Invalid UTF-8 rejects only its series.
                 prop_assert!(accepted.is_ok() || !is_good);
                 // The accepted part is always valid.
-                if let Ok(Accepted { body: Some(kept), written, .. }) = accepted {
-                    let again = accept(Version::V1, &kept, &Budget::UNLIMITED).unwrap();
+                if let Ok(Accepted { body: Some(valid), written, .. }) = accepted {
+                    let again = accept(Version::V1, &valid, &Budget::UNLIMITED).unwrap();
                     prop_assert_eq!(again, Accepted { written, ..Accepted::default() });
                 }
             }
@@ -265,24 +268,25 @@ fn series_are_repaired_or_rejected() {
             Err("unknown schema"),
         ),
     ];
+
     for (case, expected) in table {
         let request = v1::WriteRequest {
             timeseries: vec![good.clone(), case, good.clone()],
             metadata: Vec::new(),
         };
         let accepted = accept(Version::V1, &request.encode_to_vec(), &Budget::default()).unwrap();
-        let kept = v1::WriteRequest::decode(&accepted.body.unwrap()[..])
+        let valid = v1::WriteRequest::decode(&accepted.body.unwrap()[..])
             .unwrap()
             .timeseries;
         match expected {
             Ok(right) => {
-                assert_eq!(kept, [good.clone(), right, good.clone()]);
+                assert_eq!(valid, [good.clone(), right, good.clone()]);
                 assert_eq!((accepted.written.samples, accepted.rejected), (3, 0));
             }
-            Err(words) => {
-                assert_eq!(kept, [good.clone(), good.clone()]);
+            Err(message) => {
+                assert_eq!(valid, [good.clone(), good.clone()]);
                 let reason = accepted.reason.unwrap();
-                assert!(reason.contains(words), "{reason}");
+                assert!(reason.contains(message), "{reason}");
                 assert_eq!(accepted.written.samples, 2);
             }
         }
@@ -364,13 +368,14 @@ fn v2_rules_are_enforced() {
             Some("symbol reference"),
         ),
     ];
+
     for (case, expected) in table {
         let request = v2::Request {
             symbols: symbols.clone(),
             timeseries: vec![good.clone(), case],
         };
         let accepted = accept(Version::V2, &request.encode_to_vec(), &Budget::default()).unwrap();
-        let kept = v1::WriteRequest::decode(&accepted.body.unwrap()[..])
+        let valid = v1::WriteRequest::decode(&accepted.body.unwrap()[..])
             .unwrap()
             .timeseries;
         let right = v1::TimeSeries {
@@ -378,11 +383,11 @@ fn v2_rules_are_enforced() {
             ..series(&[("__name__", "up"), ("job", "a")])
         };
         match expected {
-            None => assert_eq!(kept, [right.clone(), right]),
-            Some(words) => {
-                assert_eq!(kept, [right]);
+            None => assert_eq!(valid, [right.clone(), right]),
+            Some(message) => {
+                assert_eq!(valid, [right]);
                 let reason = accepted.reason.unwrap();
-                assert!(reason.contains(words), "{reason}");
+                assert!(reason.contains(message), "{reason}");
             }
         }
     }
@@ -420,9 +425,10 @@ fn exemplars_are_joined_with_their_series() {
         ],
         metadata: Vec::new(),
     };
+
     let accepted = accept(Version::V1, &request.encode_to_vec(), &Budget::default()).unwrap();
     assert_eq!((accepted.written.exemplars, accepted.rejected), (5, 0));
-    let kept = accepted.body.unwrap();
+    let valid = accepted.body.unwrap();
     let with = |exemplars| v1::TimeSeries {
         exemplars,
         ..up.clone()
@@ -430,14 +436,16 @@ fn exemplars_are_joined_with_their_series() {
     let first = with(vec![exemplar(2.0, 3), exemplar(2.0, 4), exemplar(1.0, 5)]);
     let second = with(vec![exemplar(2.0, 6)]);
     assert_eq!(
-        v1::WriteRequest::decode(&kept[..]).unwrap().timeseries,
+        v1::WriteRequest::decode(&valid[..]).unwrap().timeseries,
         [first.clone(), second.clone(), lonely]
     );
+
     // In 2.0 every series needs a sample; those that have one round-trip.
-    let translated = Translator::new().translate(&kept);
+    let translated = Translator::new().translate(&valid);
     let accepted = accept(Version::V2, &translated, &Budget::default()).unwrap();
     let back = v1::WriteRequest::decode(&accepted.body.unwrap()[..]).unwrap();
     assert_eq!(back.timeseries, [first, second]);
+
     // An incoming 2.0 series without samples is still accepted.
     let request = v2::Request {
         symbols: ["", "__name__", "up"].map(str::to_owned).to_vec(),
@@ -505,8 +513,8 @@ fn invalid_utf8_rejects_only_its_series() {
         let accepted = accept(version, &body, &Budget::default()).unwrap();
         assert_eq!((accepted.written.samples, accepted.rejected), (1, 1));
         assert!(accepted.reason.unwrap().contains("not UTF-8"));
-        let kept = v1::WriteRequest::decode(&accepted.body.unwrap()[..]).unwrap();
-        assert_eq!(kept.timeseries, request.timeseries[..1]);
+        let valid = v1::WriteRequest::decode(&accepted.body.unwrap()[..]).unwrap();
+        assert_eq!(valid.timeseries, request.timeseries[..1]);
     }
 }
 
@@ -648,6 +656,7 @@ fn inconsistent_histograms_are_rejected() {
             Some(HistogramError::Negative),
         ),
     ];
+
     for (histogram, fault) in table {
         assert_eq!(
             check_histogram(&histogram.encode_to_vec()).err(),
@@ -662,7 +671,9 @@ fn inconsistent_histograms_are_rejected() {
 fn staleness_marker_bits_are_preserved() {
     let mut writer = SeriesWriter::new();
     let mut labels = Vec::new();
-    set(&[label("__name__", "up")]).encode(&mut labels).unwrap();
+    label_set(&[label("__name__", "up")])
+        .encode(&mut labels)
+        .unwrap();
     writer.sample(&labels, f64::from_bits(STALE_NAN), 1, None);
     let translated = Translator::new().translate(&writer.take().0);
     let accepted = accept(Version::V2, &translated, &Budget::default()).unwrap();

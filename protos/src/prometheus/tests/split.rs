@@ -15,7 +15,7 @@ use crate::prometheus::{
 type Item = (Vec<v1::Label>, Vec<u8>);
 
 /// All items in order, and all exemplars.
-fn flat(request: &WriteRequest) -> (Vec<Item>, Vec<v1::Exemplar>) {
+fn flatten_items(request: &WriteRequest) -> (Vec<Item>, Vec<v1::Exemplar>) {
     let mut items = Vec::new();
     for series in &request.timeseries {
         for sample in &series.samples {
@@ -37,25 +37,25 @@ proptest! {
     #[test]
     fn parts_hold_every_item_once_in_order(
         request in arbitrary::request(),
-        places in prop::collection::vec(0..40u64, 0..5),
+        boundaries in prop::collection::vec(0..40u64, 0..5),
     ) {
         let body = request.encode_to_vec();
-        let (items, exemplars) = flat(&request);
+        let (items, exemplars) = flatten_items(&request);
         let total = items.len() as u64;
-        let mut places: Vec<u64> = places.into_iter().map(|at| at.min(total)).collect();
-        places.extend([0, total]);
-        places.sort_unstable();
-        places.dedup();
-        let ranges = places.windows(2).map(|ends| ends[0]..ends[1]);
+        let mut boundaries: Vec<u64> = boundaries.into_iter().map(|at| at.min(total)).collect();
+        boundaries.extend([0, total]);
+        boundaries.sort_unstable();
+        boundaries.dedup();
+        let ranges = boundaries.windows(2).map(|ends| ends[0]..ends[1]);
         let pieces: Vec<_> = ranges.map(|items| (select(&body, |item| items.contains(&item)), items)).collect();
         for (piece, range) in &pieces {
             let own = &items[range.start as usize..range.end as usize];
-            prop_assert_eq!(&flat(&decode(piece)).0, own);
+            prop_assert_eq!(&flatten_items(&decode(piece)).0, own);
         }
         let bodies: Vec<bytes::Bytes> = pieces.into_iter().map(|(body, _)| body.into()).collect();
         if !bodies.is_empty() {
             let merged = decode(&merge(&bodies));
-            prop_assert_eq!(flat(&merged), (items, exemplars));
+            prop_assert_eq!(flatten_items(&merged), (items, exemplars));
             let names = |request: &WriteRequest| -> std::collections::BTreeSet<String> {
                 request.metadata.iter().map(|m| m.metric_family_name.clone()).collect()
             };
@@ -67,7 +67,7 @@ proptest! {
     fn parts_respect_size_limit(request in arbitrary::request(), bytes_max in 1..400usize) {
         let request = WriteRequest { metadata: Vec::new(), ..request };
         let body = request.encode_to_vec();
-        let total = flat(&request).0.len() as u64;
+        let total = flatten_items(&request).0.len() as u64;
         let mut ends = split_points(&body, bytes_max);
         prop_assert!(ends.is_sorted_by(|a, b| a < b) && ends.iter().all(|at| (1..total).contains(at)));
         ends.push(total);
@@ -133,7 +133,7 @@ proptest! {
                 has_items(series) || (!had_items && !series.exemplars.is_empty())
             });
             let (copied, written) = writer.take();
-            prop_assert_eq!(written.items() as usize, flat(&expected).0.len());
+            prop_assert_eq!(written.items() as usize, flatten_items(&expected).0.len());
             prop_assert_eq!(decode(&copied), expected);
         }
     }
@@ -182,6 +182,7 @@ fn metadata_follows_its_series() {
         timeseries: ["a_total", "b_bucket", "b_sum"].map(series).into(),
         metadata: ["b", "a_total", "nobody"].map(metadata).into(),
     };
+
     let body = request.encode_to_vec();
     for (range, expected) in [
         (0..1, &["a_total", "nobody"][..]),
@@ -193,6 +194,7 @@ fn metadata_follows_its_series() {
         let names = piece.metadata.iter().map(|m| m.metric_family_name.as_str());
         assert_eq!(names.collect::<Vec<_>>(), expected, "{range:?}");
     }
+
     let found: Vec<_> = crate::prometheus::metadata(&body)
         .map(|m| m.family)
         .collect();

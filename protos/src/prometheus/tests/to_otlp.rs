@@ -19,7 +19,7 @@ use crate::{Budget, Signal, check};
 
 const VERSION: &str = "9";
 
-fn encode(labels: &[(&str, &str)]) -> Vec<u8> {
+fn encode_labels(labels: &[(&str, &str)]) -> Vec<u8> {
     let mut set: LabelSet = labels.iter().copied().collect();
     let mut encoded = Vec::new();
     set.encode(&mut encoded).unwrap();
@@ -32,8 +32,10 @@ fn scrape(text: &str) -> (Vec<u8>, Origin) {
     let mut parser = Parser::new(Format::OpenMetrics, Options::default());
     parser.feed(text.as_bytes());
     parser.finish();
-    let (mut families, mut writer, mut set) =
-        (Families::new(), SeriesWriter::new(), LabelSet::new());
+
+    let mut families = Families::new();
+    let mut writer = SeriesWriter::new();
+    let mut set = LabelSet::new();
     while let Some(entry) = parser.next().unwrap() {
         match entry {
             Entry::Kind { family, kind } => _ = families.set_kind(&family.plain(), kind),
@@ -57,6 +59,7 @@ fn scrape(text: &str) -> (Vec<u8>, Origin) {
             }
         }
     }
+
     let origin = Origin {
         labels: Arc::from([("__scheme__".to_owned(), "https".to_owned())]),
         families: Arc::new(families),
@@ -81,7 +84,7 @@ fn json(converted: &Converted) -> String {
 }
 
 #[track_caller]
-fn golden(exposition: &str, expected: &str) {
+fn assert_converted(exposition: &str, expected: &str) {
     let (body, origin) = scrape(exposition);
     let converted = convert(&body, &origin, VERSION);
     let expected: String = expected.lines().map(str::trim).collect();
@@ -91,12 +94,12 @@ fn golden(exposition: &str, expected: &str) {
 
 #[test]
 fn gauges_and_counters() {
-    golden(
+    assert_converted(
         "# TYPE g gauge\n# UNIT g_seconds seconds\n# HELP g It \\\"is\\\".\ng{a=\"b\"} 0\nup 1\n# EOF\n",
         r#"{"name":"g","description":"It \"is\".","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":0,"attributes":[{"key":"a","value":{"stringValue":"b"}}]}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"gauge"}}]},
            {"name":"up","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":1}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"unknown"}}]}"#,
     );
-    golden(
+    assert_converted(
         "# TYPE c_seconds counter\n# UNIT c_seconds seconds\n\
          c_seconds_total 3 # {trace_id=\"0102\",x=\"y\"} 2\nc_seconds_created 2\n# EOF\n",
         r#"{"name":"c_seconds_total","unit":"s","sum":{"dataPoints":[{"startTimeUnixNano":"2000000000","timeUnixNano":"5000000","asDouble":3,"exemplars":[{"timeUnixNano":"4000000","asDouble":2,"traceId":"00000000000000000000000000000102","filteredAttributes":[{"key":"x","value":{"stringValue":"y"}}]}]}],"aggregationTemporality":2,"isMonotonic":true},"metadata":[{"key":"prometheus.type","value":{"stringValue":"counter"}}]}"#,
@@ -105,12 +108,12 @@ fn gauges_and_counters() {
 
 #[test]
 fn histograms_and_summaries_are_assembled() {
-    golden(
+    assert_converted(
         "# TYPE h histogram\nh_bucket{le=\"2.0\",a=\"b\"} 3\nh_bucket{le=\"1.0\",a=\"b\"} 1 # {} 0.5\n\
          h_bucket{le=\"+Inf\",a=\"b\"} 4\nh_count{a=\"b\"} 4\nh_sum{a=\"b\"} 9\nh_created{a=\"b\"} 2\n# EOF\n",
         r#"{"name":"h","histogram":{"dataPoints":[{"startTimeUnixNano":"2000000000","timeUnixNano":"5000000","count":"4","sum":9,"bucketCounts":["1","2","1"],"explicitBounds":[1,2],"exemplars":[{"timeUnixNano":"4000000","asDouble":0.5}],"attributes":[{"key":"a","value":{"stringValue":"b"}}]}],"aggregationTemporality":2},"metadata":[{"key":"prometheus.type","value":{"stringValue":"histogram"}}]}"#,
     );
-    golden(
+    assert_converted(
         "# TYPE s summary\ns{quantile=\"0.9\"} 2\ns{quantile=\"0.5\"} 1\ns_count 2\ns_sum 3\n# EOF\n",
         r#"{"name":"s","summary":{"dataPoints":[{"timeUnixNano":"5000000","count":"2","sum":3,"quantileValues":[{"quantile":0.5,"value":1},{"quantile":0.9,"value":2}]}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"summary"}}]}"#,
     );
@@ -142,7 +145,7 @@ fn staleness_markers_become_flags() {
     families.set_kind("n", MetricKind::Histogram);
     let stale = f64::from_bits(STALE_NAN);
     for name in ["g", "h_count", "h_sum", "n"] {
-        let labels = encode(&[("__name__", name), ("job", "j"), ("instance", "h:1")]);
+        let labels = encode_labels(&[("__name__", name), ("job", "j"), ("instance", "h:1")]);
         writer.sample(&labels, stale, 5, None);
     }
     let origin = Origin {
@@ -173,7 +176,7 @@ fn unconvertible_series_are_counted() {
         &[("__name__", "h_sum"), ("job", "j"), ("instance", "i")],
         &[("__name__", "h_bucket"), ("job", "j"), ("instance", "i")],
     ] {
-        writer.sample(&encode(labels), 1.0, 5, None);
+        writer.sample(&encode_labels(labels), 1.0, 5, None);
     }
     let (body, _) = writer.take();
     let origin = Origin {
@@ -194,7 +197,7 @@ fn unconvertible_series_are_counted() {
 fn job_and_instance_are_optional() {
     let resource = |labels: &[(&str, &str)], origin: &Origin| {
         let mut writer = SeriesWriter::new();
-        writer.sample(&encode(labels), 1.0, 5, None);
+        writer.sample(&encode_labels(labels), 1.0, 5, None);
         let converted = convert(&writer.take().0, origin, VERSION);
         assert_eq!((converted.points, converted.dropped.total()), (1, 0));
         let text = json(&converted);
@@ -244,7 +247,8 @@ fn native_histograms_keep_their_buckets() {
         custom_values,
         ..write::Histogram::default()
     };
-    let labels = encode(&[("__name__", "n"), ("instance", "h:1"), ("job", "j")]);
+
+    let labels = encode_labels(&[("__name__", "n"), ("instance", "h:1"), ("job", "j")]);
     for (histogram, form) in [
         (histogram(2, Vec::new()), "exponentialHistogram"),
         (
@@ -259,19 +263,20 @@ fn native_histograms_keep_their_buckets() {
             .histogram(&encoded, 5, Some(2))
             .finish();
         let (body, _) = writer.take();
-        let there = convert(&body, &Origin::default(), VERSION);
-        let text = json(&there);
+        let otlp = convert(&body, &Origin::default(), VERSION);
+        let text = json(&otlp);
         assert!(text.contains(&format!("\"{form}\":{{")), "{text}");
+
         let options = from_otlp::Options {
             custom_buckets: true,
             target_info: false,
             scope_labels: false,
             ..from_otlp::Options::default()
         };
-        let back = Converter::new()
-            .convert(&there.body, options, 0, &mut ())
+        let round_trip = Converter::new()
+            .convert(&otlp.body, options, 0, &mut ())
             .unwrap();
-        assert_eq!(render(&back.body), render(&body));
+        assert_eq!(render(&round_trip.body), render(&body));
     }
 }
 

@@ -22,12 +22,14 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     } else {
         field::varint(histogram, 6)
     };
+
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
     // Both formats encode it as `sint32`.
     write_varint(point, 6, field::varint(histogram, 4));
     write_fixed64(point, 7, zero);
     write_fixed64(point, 14, field::fixed64(histogram, 5));
+
     for (number, numbers) in [(8, POSITIVE), (9, NEGATIVE)] {
         let Some((offset, dense)) = to_dense(histogram, numbers, is_float) else {
             continue;
@@ -54,18 +56,20 @@ pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
     };
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
+
     let bounds: Vec<u8> = doubles(histogram, 16)
         .flat_map(|bound| bound.to_bits().to_le_bytes())
         .collect();
     let mut dense = vec![0u64; bounds.len() / 8 + 1];
     if let Some((offset, to_dense)) = to_dense(histogram, POSITIVE, is_float) {
         let first = usize::try_from(offset).unwrap_or_default();
-        for (place, count) in to_dense.into_iter().enumerate() {
-            if let Some(bucket) = dense.get_mut(first + place) {
+        for (index, count) in to_dense.into_iter().enumerate() {
+            if let Some(bucket) = dense.get_mut(first + index) {
                 *bucket = count;
             }
         }
     }
+
     let counts: Vec<u8> = dense.iter().flat_map(|count| count.to_le_bytes()).collect();
     write_bytes(point, 6, &counts);
     if !bounds.is_empty() {
@@ -83,11 +87,11 @@ fn to_dense(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, 
     let mut first = None;
     let mut dense = Vec::new();
     for (index, count) in buckets(histogram, numbers, is_float) {
-        let place = usize::try_from(index - *first.get_or_insert(index)).ok()?;
-        if place >= BUCKETS_MAX {
+        let position = usize::try_from(index - *first.get_or_insert(index)).ok()?;
+        if position >= BUCKETS_MAX {
             return None;
         }
-        dense.resize(place, 0);
+        dense.resize(position, 0);
         dense.push(if is_float {
             f64::from_bits(count) as u64
         } else {

@@ -1,7 +1,7 @@
 //! Builds one OTLP metric from a family of series.
 
 use super::buckets;
-use super::group::{PointBuilder, attributes, exemplars};
+use super::group::{PointBuilder, encode_attributes, write_exemplars};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64, write_text};
 use crate::prometheus::histogram::{CUSTOM, write_bytes, write_varint};
 use crate::prometheus::{
@@ -72,7 +72,7 @@ pub(super) enum OtlpType {
 
 impl OtlpType {
     /// The OTLP type for a family's float samples.
-    pub(super) fn of(kind: MetricKind) -> Self {
+    pub(super) fn from_kind(kind: MetricKind) -> Self {
         match kind {
             MetricKind::Counter => Self::Sum { is_monotonic: true },
             MetricKind::Info | MetricKind::StateSet => Self::Sum {
@@ -84,7 +84,7 @@ impl OtlpType {
         }
     }
 
-    pub(super) fn of_native(histogram: HistogramView<'_>) -> Self {
+    pub(super) fn from_native(histogram: HistogramView<'_>) -> Self {
         match histogram.schema() {
             CUSTOM => Self::Custom,
             _ => Self::Exponential,
@@ -162,7 +162,8 @@ impl<'a> FamilyBuilder<'a> {
             OtlpType::Gauge => self.number(labels, sample, 0, series),
             OtlpType::Sum { .. } => self.number(labels, sample, start, series),
             OtlpType::Histogram | OtlpType::Summary => {
-                let (suffix, form) = (name.strip_prefix(self.name).unwrap_or_default(), self.form);
+                let suffix = name.strip_prefix(self.name).unwrap_or_default();
+                let form = self.form;
                 let group = self.group(labels, sample.timestamp);
                 group.add(form, labels, suffix, sample, start, series)
             }
@@ -186,9 +187,9 @@ impl<'a> FamilyBuilder<'a> {
         } else {
             force_fixed64(&mut point, 4, sample.value.to_bits())
         }
-        point.extend_from_slice(&attributes(labels, self.form));
+        point.extend_from_slice(&encode_attributes(labels, self.form));
         if let Some(series) = series {
-            exemplars(&mut point, 5, series);
+            write_exemplars(&mut point, 5, series);
         }
         self.push(&point);
         true
@@ -201,22 +202,22 @@ impl<'a> FamilyBuilder<'a> {
 
     /// Returns the point that a histogram or summary series belongs to.
     fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut PointBuilder {
-        let attributes = attributes(labels, self.form);
+        let attributes = encode_attributes(labels, self.form);
         let is_last = self
             .groups
             .last()
             .is_some_and(|last| last.is(&attributes, time));
         if is_last {
-            let place = self.groups.len() - 1;
-            return &mut self.groups[place];
+            let index = self.groups.len() - 1;
+            return &mut self.groups[index];
         }
         let mut key = attributes.clone();
         key.extend_from_slice(&time.to_le_bytes());
-        let place = *self.index.entry(key).or_insert_with(|| {
+        let index = *self.index.entry(key).or_insert_with(|| {
             self.groups.push(PointBuilder::new(attributes, time));
             self.groups.len() - 1
         });
-        &mut self.groups[place]
+        &mut self.groups[index]
     }
 
     /// Adds a native histogram.
@@ -226,20 +227,20 @@ impl<'a> FamilyBuilder<'a> {
             self.end_native(labels, histogram.timestamp());
             return;
         }
-        let mut point = attributes(labels, self.form);
+        let mut point = encode_attributes(labels, self.form);
         write_fixed64(&mut point, 2, nanoseconds(histogram.start()));
         write_fixed64(&mut point, 3, nanoseconds(histogram.timestamp()));
         match self.form {
             OtlpType::Custom => buckets::write_custom(&mut point, histogram.encoded()),
             _ => buckets::write_exponential(&mut point, histogram.encoded()),
         }
-        exemplars(&mut point, self.form.fields().1, series);
+        write_exemplars(&mut point, self.form.fields().1, series);
         self.push(&point);
     }
 
     /// Adds a staleness marker for a native histogram.
     pub(super) fn end_native(&mut self, labels: Labels<'a>, time: i64) -> bool {
-        let mut point = attributes(labels, self.form);
+        let mut point = encode_attributes(labels, self.form);
         write_fixed64(&mut point, 3, nanoseconds(time));
         write_varint(&mut point, 10, NO_VALUE);
         self.push(&point);
@@ -259,6 +260,7 @@ impl<'a> FamilyBuilder<'a> {
         if self.count == 0 {
             return (0, dropped);
         }
+
         let mut metric = Vec::with_capacity(self.points.len() + 256);
         write_text(&mut metric, 1, self.name);
         let kind = match (self.form, self.known) {
@@ -267,8 +269,9 @@ impl<'a> FamilyBuilder<'a> {
         };
         if let Some(known) = self.known {
             write_text(&mut metric, 2, &known.help);
-            write_text(&mut metric, 3, &ucum(&known.unit));
+            write_text(&mut metric, 3, &to_ucum(&known.unit));
         }
+
         let mut data = std::mem::take(&mut self.points);
         let field = match self.form {
             OtlpType::Gauge => 5,
@@ -283,6 +286,7 @@ impl<'a> FamilyBuilder<'a> {
         if self.form == (OtlpType::Sum { is_monotonic: true }) {
             write_varint(&mut data, 3, 1);
         }
+
         write_bytes(&mut metric, field, &data);
         text_attribute(&mut metric, 12, "prometheus.type", kind.as_str());
         write_bytes(out, 2, &metric);
@@ -291,7 +295,7 @@ impl<'a> FamilyBuilder<'a> {
 }
 
 /// Converts a unit to UCUM.
-fn ucum(unit: &str) -> String {
+fn to_ucum(unit: &str) -> String {
     let find = |word: &str, table: &[(&str, &str)]| {
         let found = table.iter().find(|(known, _)| *known == word);
         found.map_or(word, |(_, ucum)| ucum).to_owned()
@@ -318,7 +322,7 @@ mod tests {
             ("ratio", "1"),
             ("", ""),
         ] {
-            assert_eq!(ucum(word), expected);
+            assert_eq!(to_ucum(word), expected);
         }
     }
 }

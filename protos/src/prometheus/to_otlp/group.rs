@@ -69,7 +69,7 @@ impl PointBuilder {
             self.start = start;
         }
         if let (Some(series), (_, number @ 1..)) = (series, form.fields()) {
-            exemplars(&mut self.exemplars, number, series);
+            write_exemplars(&mut self.exemplars, number, series);
         }
         self.samples += 1;
         true
@@ -87,6 +87,7 @@ impl PointBuilder {
         let mut point = std::mem::take(&mut self.attributes);
         write_fixed64(&mut point, 2, nanoseconds(self.start));
         write_fixed64(&mut point, 3, nanoseconds(self.time));
+
         let has_ended = is_stale(count) || self.sum.is_some_and(is_stale);
         if !has_ended {
             write_fixed64(&mut point, 4, count as u64);
@@ -98,6 +99,7 @@ impl PointBuilder {
             OtlpType::Summary => self.write_quantiles(&mut point, has_ended),
             _ => self.write_buckets(&mut point, count, has_ended),
         }
+
         if has_ended {
             let flags = if form == OtlpType::Summary { 8 } else { 10 };
             write_varint(&mut point, flags, NO_VALUE);
@@ -124,7 +126,8 @@ impl PointBuilder {
                 .iter()
                 .filter(|(bound, _)| *bound < f64::INFINITY)
         };
-        let (mut counts, mut bounds) = (Vec::new(), Vec::new());
+        let mut counts = Vec::new();
+        let mut bounds = Vec::new();
         let mut before = 0.0;
         let mut push = |upto: f64| {
             // The cast turns negative or NaN differences from inconsistent buckets into 0.
@@ -132,11 +135,13 @@ impl PointBuilder {
             counts.extend_from_slice(&(inside as u64).to_le_bytes());
             before = upto;
         };
+
         for (bound, upto) in finite() {
             push(*upto);
             bounds.extend_from_slice(&bound.to_bits().to_le_bytes());
         }
         push(count);
+
         write_bytes(point, 6, &counts);
         if !bounds.is_empty() {
             write_bytes(point, 7, &bounds);
@@ -145,7 +150,7 @@ impl PointBuilder {
 }
 
 /// Encodes the labels that become point attributes.
-pub(super) fn attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
+pub(super) fn encode_attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(labels.encoded().len() + 32);
     let (number, _) = form.fields();
     for (name, value) in labels.iter() {
@@ -162,20 +167,20 @@ pub(super) fn attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
 }
 
 /// Appends the exemplars of a series as fields of a point.
-pub(super) fn exemplars(point: &mut Vec<u8>, number: u32, series: SeriesView<'_>) {
+pub(super) fn write_exemplars(point: &mut Vec<u8>, number: u32, series: SeriesView<'_>) {
     for exemplar in series.exemplars() {
-        write_bytes(point, number, &encode(exemplar));
+        write_bytes(point, number, &encode_exemplar(exemplar));
     }
 }
 
-fn encode(exemplar: ExemplarView<'_>) -> Vec<u8> {
+fn encode_exemplar(exemplar: ExemplarView<'_>) -> Vec<u8> {
     let mut message = Vec::new();
     write_fixed64(&mut message, 2, nanoseconds(exemplar.timestamp()));
     force_fixed64(&mut message, 3, exemplar.value().to_bits());
     for (name, value) in exemplar.labels() {
         let id = match name.to_ascii_lowercase().as_str() {
-            "trace_id" => identity::<TRACE_ID_BYTES>(value).map(|id| (5, id.to_vec())),
-            "span_id" => identity::<SPAN_ID_BYTES>(value).map(|id| (4, id.to_vec())),
+            "trace_id" => parse_id::<TRACE_ID_BYTES>(value).map(|id| (5, id.to_vec())),
+            "span_id" => parse_id::<SPAN_ID_BYTES>(value).map(|id| (4, id.to_vec())),
             _ => None,
         };
         match id {
@@ -187,7 +192,7 @@ fn encode(exemplar: ExemplarView<'_>) -> Vec<u8> {
 }
 
 /// Parses a hexadecimal ID, padding short ones with leading zeros and truncating long ones.
-fn identity<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
+fn parse_id<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
     let text = text.as_bytes();
     if text.len() % 2 == 1 {
         return None;

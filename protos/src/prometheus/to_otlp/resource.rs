@@ -77,7 +77,7 @@ impl<'a> ResourceBuilder<'a> {
             attributes.push(("service.name", job));
         }
         if !instance.is_empty() {
-            let (host, port) = split(instance);
+            let (host, port) = split_host_port(instance);
             let scheme = origin.label("__scheme__");
             if is_specific_host(host) {
                 attributes.extend([("net.host.name", host), ("server.address", host)]);
@@ -90,6 +90,7 @@ impl<'a> ResourceBuilder<'a> {
                 ("url.scheme", scheme),
             ]);
         }
+
         for (label, attribute) in KUBERNETES {
             let value = origin.label(label);
             if !value.is_empty() {
@@ -102,6 +103,7 @@ impl<'a> ResourceBuilder<'a> {
         if let (Some((_, attribute)), false) = (attribute, name.is_empty()) {
             attributes.push((attribute, name));
         }
+
         Self {
             job,
             instance,
@@ -152,7 +154,8 @@ impl<'a> ResourceBuilder<'a> {
             text_attribute(&mut attributes, 1, name, value);
         }
         write_bytes(&mut message, 1, &attributes);
-        let (mut points, mut dropped) = (0, 0);
+        let mut points = 0;
+        let mut dropped = 0;
         for (key, scope) in self.scopes {
             let attributes = self
                 .scope_attributes
@@ -181,14 +184,14 @@ impl<'a> ScopeBuilder<'a> {
         if let Some(last) = self.families.last()
             && last.is(name, is_native)
         {
-            let place = self.families.len() - 1;
-            return &mut self.families[place];
+            let index = self.families.len() - 1;
+            return &mut self.families[index];
         }
-        let place = *self.index.entry((name, is_native)).or_insert_with(|| {
+        let index = *self.index.entry((name, is_native)).or_insert_with(|| {
             self.families.push(FamilyBuilder::new(name, form, known));
             self.families.len() - 1
         });
-        &mut self.families[place]
+        &mut self.families[index]
     }
 
     fn write(self, out: &mut Vec<u8>, attributes: &[u8], version: &str) -> (u64, u64) {
@@ -205,12 +208,15 @@ impl<'a> ScopeBuilder<'a> {
         write_text(&mut identity, 2, version);
         identity.extend_from_slice(attributes);
         write_bytes(&mut message, 1, &identity);
-        let (mut points, mut dropped) = (0, 0);
+
+        let mut points = 0;
+        let mut dropped = 0;
         for family in self.families {
             let (written, lost) = family.write(&mut message);
             points += written;
             dropped += lost;
         }
+
         write_text(&mut message, 3, schema);
         if points > 0 {
             write_bytes(out, 2, &message);
@@ -225,7 +231,7 @@ fn is_target_label(name: &str) -> bool {
 
 /// Splits an instance into host and port like Go's `SplitHostPort`. Without a port, all of it is
 /// the host.
-fn split(instance: &str) -> (&str, &str) {
+fn split_host_port(instance: &str) -> (&str, &str) {
     let Some((host, port)) = instance.rsplit_once(':') else {
         return (instance, "");
     };
@@ -258,7 +264,7 @@ mod tests {
             ("a:b:c", ("a:b:c", "")),
         ];
         for (instance, expected) in table {
-            assert_eq!(split(instance), expected, "{instance}");
+            assert_eq!(split_host_port(instance), expected, "{instance}");
         }
         for (host, expected) in [
             ("127.0.0.1", false),

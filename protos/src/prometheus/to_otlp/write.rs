@@ -7,7 +7,8 @@ use crate::varint;
 /// Encodes a request. Also returns the number of points and of dropped samples.
 pub(super) fn request(resources: Vec<ResourceBuilder<'_>>, version: &str) -> (Vec<u8>, u64, u64) {
     let mut out = Vec::new();
-    let (mut points, mut dropped) = (0, 0);
+    let mut points = 0;
+    let mut dropped = 0;
     for resource in resources {
         let (written, lost) = resource.write(&mut out, version);
         points += written;
