@@ -34,6 +34,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     if unsigned == "0" {
         return Ok(Duration::ZERO);
     }
+
     let mut rest = unsigned;
     let mut nanos = 0u128;
     if rest.is_empty() {
@@ -49,6 +50,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
                 "is a duration without a unit: {text:?}; write \"{text}s\"?"
             ));
         }
+
         let scale = UNITS
             .iter()
             .find(|(name, _)| *name == unit)
@@ -58,12 +60,13 @@ pub fn parse(text: &str) -> Result<Duration, String> {
                      or h"
                 )
             })?;
-        nanos += part(number, scale.1).ok_or_else(invalid)?;
+        nanos += parse_component(number, scale.1).ok_or_else(invalid)?;
         if nanos > NANOS_MAX {
             return Err(format!("is too long for a duration: {text:?}"));
         }
         rest = tail;
     }
+
     if negative && nanos > 0 {
         return Err(format!("is a negative duration: {text:?}"));
     }
@@ -71,12 +74,13 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 }
 
 /// Converts a decimal number in the given unit to nanoseconds.
-fn part(number: &str, scale: u64) -> Option<u128> {
+fn parse_component(number: &str, scale: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if (whole.is_empty() && fraction.is_empty()) || !digits(whole) || !digits(fraction) {
         return None;
     }
+
     let whole: u128 = match whole {
         "" => 0,
         // A number with 20 or more digits overflows in every unit.
@@ -85,13 +89,15 @@ fn part(number: &str, scale: u64) -> Option<u128> {
             .get(..20)
             .map_or_else(|| text.parse().ok(), |_| Some(NANOS_MAX + 1))?,
     };
-    let (mut value, mut place) = (0u128, u128::from(scale));
+
+    let mut value = 0u128;
+    let mut denominator = u128::from(scale);
     // Digits beyond nanosecond precision are ignored.
     for digit in fraction.bytes().take(18) {
         value = value * 10 + u128::from(digit - b'0');
-        place *= 10;
+        denominator *= 10;
     }
-    let fraction = value * u128::from(scale) * u128::from(scale) / place;
+    let fraction = value * u128::from(scale) * u128::from(scale) / denominator;
     Some(
         whole
             .saturating_mul(u128::from(scale))
@@ -111,8 +117,9 @@ pub fn format(duration: Duration) -> String {
             1_000..1_000_000 => ("µs", 1_000),
             _ => ("ms", 1_000_000),
         };
-        return format!("{}{unit}", decimal(nanos, scale));
+        return format!("{}{unit}", format_decimal(nanos, scale));
     }
+
     let minutes = nanos / 60_000_000_000;
     let mut text = String::new();
     // Writing to a `String` cannot fail.
@@ -122,13 +129,18 @@ pub fn format(duration: Duration) -> String {
     if minutes > 0 {
         let _ = write!(text, "{}m", minutes % 60);
     }
-    let _ = write!(text, "{}s", decimal(nanos % 60_000_000_000, 1_000_000_000));
+    let _ = write!(
+        text,
+        "{}s",
+        format_decimal(nanos % 60_000_000_000, 1_000_000_000)
+    );
     text
 }
 
 /// Formats `nanos / scale` without trailing zeros.
-fn decimal(nanos: u128, scale: u128) -> String {
-    let (whole, fraction) = (nanos / scale, nanos % scale);
+fn format_decimal(nanos: u128, scale: u128) -> String {
+    let whole = nanos / scale;
+    let fraction = nanos % scale;
     if fraction == 0 {
         return whole.to_string();
     }
@@ -185,9 +197,9 @@ mod tests {
             ("999999999999h", "too long"),
             ("99999999999999999999999999999999999999999999s", "too long"),
         ];
-        for (text, why) in table {
+        for (text, message) in table {
             let error = parse(text).expect_err(text);
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
         }
     }
 }

@@ -7,11 +7,15 @@ use crate::token::TokenKind;
 /// Returns the required environment variables with their spans. A variable that is passed to
 /// `coalesce` or tested for being set is optional and is omitted.
 pub fn variables(body: &Body) -> Vec<(Span, String)> {
-    let (mut found, mut optional) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut optional = Vec::new();
     in_body(body, &mut |expr| {
         match expr {
             Expr::Call(call) if is_coalesce(&call.function) => {
-                let others = call.arguments.split_last().map_or(&[][..], |(_, it)| it);
+                let others = call
+                    .arguments
+                    .split_last()
+                    .map_or(&[][..], |(_, others)| others);
                 optional.extend(others.iter().map(Expr::span));
             }
             Expr::Binary(binary)
@@ -21,6 +25,7 @@ pub fn variables(body: &Body) -> Vec<(Span, String)> {
             }
             _ => {}
         }
+
         if let Expr::Call(call) = expr
             && !optional.contains(&expr.span())
             && is_env(&call.function)

@@ -236,11 +236,13 @@ impl EvaluationState<'_> {
         if matches!(value, Value::Unknown) || matches!(key, Value::Unknown) {
             return Ok(Value::Unknown);
         }
+
         let shown = self.shown(index.index.span());
         let key_error = |wanted: &str| {
             let message = format!("{shown} should be {wanted}, got {}", key.describe());
             self.error(index.index.span(), message)
         };
+
         if let Value::Array(values) = &value {
             let Value::Number(number) = key else {
                 return Err(key_error("number"));
@@ -254,6 +256,7 @@ impl EvaluationState<'_> {
                 self.error(index.index.span(), message)
             });
         }
+
         let Some(object) = value.as_object() else {
             let shown = self.shown(index.value.span());
             let message = format!(
@@ -278,11 +281,13 @@ impl EvaluationState<'_> {
             Value::Unknown => return Ok(Value::Unknown),
             other => {
                 let span = call.function.span();
-                let (shown, found) = (self.shown(span), other.describe());
+                let shown = self.shown(span);
+                let found = other.describe();
                 return Err(self.error(span, format!("{shown} should be function, got {found}")));
             }
         };
-        let steps = values.iter().map(elements).sum::<usize>();
+
+        let steps = values.iter().map(count_elements).sum::<usize>();
         self.budget
             .take_steps(steps.saturating_add(scan_cost(&values)))
             .map_err(|message| self.error(call.function.span(), message))?;
@@ -311,6 +316,7 @@ impl EvaluationState<'_> {
         self.budget
             .take_steps(scan_cost([&left, &right]))
             .map_err(|message| self.error(binary.operator_span, message))?;
+
         let result = value::binary(&left, binary.operator, &right).map_err(|error| {
             let span = if error.right {
                 binary.right.span()
@@ -319,14 +325,15 @@ impl EvaluationState<'_> {
             };
             self.error(span, format!("{} {}", self.shown(span), error.message))
         })?;
-        let made = match &result {
+
+        let text_bytes = match &result {
             Value::String(text) => text.len(),
             Value::Secret(secret) => secret.expose().len(),
             Value::OptionalSecret(secret) => secret.expose().len(),
             _ => 0,
         };
         self.budget
-            .take_text(made)
+            .take_text(text_bytes)
             .map_err(|message| self.error(binary.operator_span, message))?;
         Ok(result)
     }
@@ -357,20 +364,20 @@ impl EvaluationState<'_> {
 
 /// Returns the step cost of scanning these values.
 fn scan_cost<'a>(values: impl IntoIterator<Item = &'a Value>) -> usize {
-    values.into_iter().map(weight).sum::<usize>() / VALUES_PER_STEP
+    values.into_iter().map(count_nested).sum::<usize>() / VALUES_PER_STEP
 }
 
 /// Counts a value and all values nested in it.
-fn weight(value: &Value) -> usize {
+fn count_nested(value: &Value) -> usize {
     match value {
-        Value::Array(values) => values.iter().map(weight).sum::<usize>() + 1,
-        Value::Object(object) => object.values().map(weight).sum::<usize>() + 1,
+        Value::Array(values) => values.iter().map(count_nested).sum::<usize>() + 1,
+        Value::Object(object) => object.values().map(count_nested).sum::<usize>() + 1,
         _ => 1,
     }
 }
 
 /// Returns the number of top-level elements that a function may process.
-fn elements(value: &Value) -> usize {
+fn count_elements(value: &Value) -> usize {
     match value {
         Value::Array(values) => values.len(),
         Value::Object(object) => object.len(),

@@ -162,7 +162,8 @@ impl Function {
         arguments_max: Option<usize>,
         body: impl Fn(&Arguments<'_>) -> Result<Value, FunctionError> + Send + Sync + 'static,
     ) -> Self {
-        let (name, body) = (name.into(), Box::new(body));
+        let name = name.into();
+        let body = Box::new(body);
         Self {
             inner: Arc::new(FunctionInner {
                 name,

@@ -127,6 +127,7 @@ impl Lexer<'_> {
         if ch.is_ascii_digit() || fraction {
             return self.number();
         }
+
         let start = self.offset;
         self.offset += ch.len_utf8();
         match ch {
@@ -300,10 +301,10 @@ fn is_letter_or_digit(ch: char) -> bool {
 }
 
 // `char::is_alphabetic` accepts more than the Unicode letter category that identifiers use.
-static LETTER: LazyLock<Regex> = LazyLock::new(|| category(r"^\p{L}$"));
-static DIGIT: LazyLock<Regex> = LazyLock::new(|| category(r"^\p{Nd}$"));
+static LETTER: LazyLock<Regex> = LazyLock::new(|| compile_category(r"^\p{L}$"));
+static DIGIT: LazyLock<Regex> = LazyLock::new(|| compile_category(r"^\p{Nd}$"));
 
-fn category(pattern: &str) -> Regex {
+fn compile_category(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is a constant")
 }
 

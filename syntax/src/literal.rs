@@ -39,6 +39,7 @@ pub(crate) fn unquote(literal: &str) -> Result<String, &'static str> {
         let raw = raw.strip_suffix('`').ok_or(MALFORMED)?;
         return Ok(raw.replace('\r', ""));
     }
+
     let inner = literal
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));
@@ -50,6 +51,7 @@ pub(crate) fn unquote(literal: &str) -> Result<String, &'static str> {
             bytes.extend_from_slice(ch.encode_utf8(&mut [0; 4]).as_bytes());
             continue;
         }
+
         let escape = chars.next().ok_or(MALFORMED)?;
         let mut code = |digits: usize, base: u32| -> Option<u32> {
             let text = chars.as_str().get(..digits)?;
@@ -92,7 +94,8 @@ pub(crate) fn written_length(literal: &str, offset: usize) -> usize {
     if literal.starts_with('`') {
         return 1 + offset;
     }
-    let (mut written, mut read) = (1, 0);
+    let mut written = 1;
+    let mut read = 0;
     while read < offset
         && let Some(rest) = literal.get(written..)
         && let Some(first) = rest.chars().next()

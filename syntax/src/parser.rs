@@ -38,6 +38,7 @@ pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
         };
         return (file, diagnostic.into());
     }
+
     let (lexed, diagnostics) = lexer::lex(source);
     let mut parser = Parser::new(source, lexed.tokens, diagnostics);
     let mut body = parser.body(TokenKind::End);
@@ -78,7 +79,10 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     fn new(source: &'a SourceFile, tokens: Vec<Token>, diagnostics: Diagnostics) -> Self {
         let tokens = VecDeque::from(tokens);
-        let (recovering, error_line, nesting, previous_end) = (false, 0, 0, 0);
+        let recovering = false;
+        let error_line = 0;
+        let nesting = 0;
+        let previous_end = 0;
         Self {
             source,
             tokens,
@@ -98,7 +102,8 @@ impl<'a> Parser<'a> {
     /// Parses statements up to, but not including, the closing token.
     fn body(&mut self, until: TokenKind) -> Body {
         let start = self.token().span.start;
-        let (mut statements, mut is_complete) = (Vec::new(), true);
+        let mut statements = Vec::new();
+        let mut is_complete = true;
         while self.kind() != until && self.kind() != TokenKind::End {
             statements.extend(self.statement());
             let is_last = self.kind() == until;
@@ -136,6 +141,7 @@ impl<'a> Parser<'a> {
             TokenKind::String => Some(self.label()),
             _ => None,
         };
+
         match self.kind() {
             TokenKind::Assign => {
                 self.advance();

@@ -35,9 +35,12 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-fn syntax_error<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
+fn syntax_error<T>(problem: &'static str, part: &str) -> Result<T, PatternError> {
     let part = part.to_owned();
-    Err(PatternError { what, part })
+    Err(PatternError {
+        what: problem,
+        part,
+    })
 }
 
 /// Translates a Go regular expression to the syntax of the `regex` crate.
@@ -175,13 +178,15 @@ impl<'s> RegexTranslator<'s> {
     }
 
     fn literal(&mut self, character: char) {
-        literal(character, &mut self.out);
+        write_literal(character, &mut self.out);
         self.atom();
     }
 
     fn step(&mut self) -> Result<(), PatternError> {
-        let (before, repeated) = (self.rest, self.repeated.take());
-        let first = next(&mut self.rest);
+        let before = self.rest;
+        let repeated = self.repeated.take();
+        let first = take_char(&mut self.rest);
+
         match first {
             '(' => return self.open(before),
             '|' => {
@@ -201,14 +206,14 @@ impl<'s> RegexTranslator<'s> {
                 self.atom();
             }
             '[' => {
-                self.rest = class(before, &mut self.out)?;
+                self.rest = translate_class(before, &mut self.out)?;
                 self.atom();
             }
             '*' | '+' | '?' => {
                 self.out.push(first);
                 return self.repeat(before, repeated, None);
             }
-            '{' => match counts(before) {
+            '{' => match parse_counts(before) {
                 None => self.literal('{'),
                 Some((counts, after)) => {
                     let text = &before[..before.len() - after.len()];
@@ -239,10 +244,12 @@ impl<'s> RegexTranslator<'s> {
             self.rest = after;
             self.out.push('?');
         }
+
         let text = |from: &'s str, rest: &str| &from[..from.len() - rest.len()];
         if let Some(first) = repeated {
             return syntax_error("invalid nested repetition operator", text(first, self.rest));
         }
+
         let rest = self.rest;
         let Some(copies) = &mut self.group().last else {
             return syntax_error(
@@ -267,6 +274,7 @@ impl<'s> RegexTranslator<'s> {
             self.groups.push(GroupRepeatCount::default());
             return Ok(());
         };
+
         let named = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<'));
         if let Some(named) = named {
             let Some((name, after)) = named.split_once('>') else {
@@ -278,6 +286,7 @@ impl<'s> RegexTranslator<'s> {
                 return syntax_error("invalid named capture", text);
             }
             self.rest = after;
+
             // The `regex` crate requires unique names that do not start with a digit. Brackets
             // cannot occur in Go's names, so `group_name` can undo this.
             let is_plain = !self.names.contains(&name) && !name.as_bytes()[0].is_ascii_digit();
@@ -290,16 +299,20 @@ impl<'s> RegexTranslator<'s> {
             self.groups.push(GroupRepeatCount::default());
             return Ok(());
         }
+
         self.rest = inner;
         self.flags(before)
     }
 
     /// Parses the flags of `(?i)` or `(?i-s:`, after the question mark.
     fn flags(&mut self, before: &'s str) -> Result<(), PatternError> {
-        let (mut on, mut off) = (String::new(), String::new());
-        let (mut is_off, mut is_bare) = (false, false);
+        let mut on = String::new();
+        let mut off = String::new();
+        let mut is_off = false;
+        let mut is_bare = false;
+
         while !self.rest.is_empty() {
-            match next(&mut self.rest) {
+            match take_char(&mut self.rest) {
                 flag @ ('i' | 'm' | 's' | 'U') => {
                     // The last occurrence of a flag wins.
                     let (to, from) = if is_off {
@@ -332,6 +345,7 @@ impl<'s> RegexTranslator<'s> {
                 _ => break,
             }
         }
+
         let text = &before[..before.len() - self.rest.len()];
         syntax_error("invalid or unsupported Perl syntax", text)
     }
@@ -359,9 +373,9 @@ impl<'s> RegexTranslator<'s> {
             let _ = write!(self.out, "[{class}]");
             self.rest = after;
         } else {
-            let (character, after) = escaped(before)?;
+            let (character, after) = parse_escape(before)?;
             self.rest = after;
-            code(character, &mut self.out);
+            write_code_point(character, &mut self.out);
         }
         self.atom();
         Ok(())
@@ -369,7 +383,7 @@ impl<'s> RegexTranslator<'s> {
 }
 
 /// Consumes the next character of a non-empty string.
-fn next(rest: &mut &str) -> char {
+fn take_char(rest: &mut &str) -> char {
     let mut characters = rest.chars();
     let first = characters.next().unwrap_or_default();
     *rest = characters.as_str();
@@ -377,12 +391,12 @@ fn next(rest: &mut &str) -> char {
 }
 
 /// Writes a character so that it matches literally in any context.
-fn literal(character: char, out: &mut String) {
-    code(u32::from(character), out);
+fn write_literal(character: char, out: &mut String) {
+    write_code_point(u32::from(character), out);
 }
 
 /// Writes a code point as a literal. A surrogate matches nothing.
-fn code(code: u32, out: &mut String) {
+fn write_code_point(code: u32, out: &mut String) {
     match char::from_u32(code) {
         Some(character) if character.is_ascii_alphanumeric() || !character.is_ascii() => {
             out.push(character)
@@ -403,7 +417,7 @@ struct RepeatCounts {
 
 /// Parses `{2}`, `{2,}` or `{2,3}` and returns the remaining input. Returns `None` if the brace is
 /// a literal.
-fn counts(text: &str) -> Option<(RepeatCounts, &str)> {
+fn parse_counts(text: &str) -> Option<(RepeatCounts, &str)> {
     let inner = text.strip_prefix('{')?;
     let end = inner.find(|character: char| !character.is_ascii_digit() && character != ',')?;
     let (inner, after) = (&inner[..end], inner[end..].strip_prefix('}')?);
@@ -424,7 +438,7 @@ fn counts(text: &str) -> Option<(RepeatCounts, &str)> {
 /// Translates a class escape such as `\d` for use inside brackets, and returns the remaining input.
 fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
     let mut rest = &text[1..];
-    let class = match next(&mut rest) {
+    let class = match take_char(&mut rest) {
         'd' => "0-9",
         'D' => "[^0-9]",
         'w' => "0-9A-Za-z_",
@@ -432,7 +446,7 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
         's' => r"\t\n\f\r\x{20}",
         'S' => r"[^\t\n\f\r\x{20}]",
         kind @ ('p' | 'P') if !rest.is_empty() => {
-            let character = next(&mut rest);
+            let character = take_char(&mut rest);
             let mut name = character.to_string();
             if character == '{' {
                 let Some((inner, after)) = rest.split_once('}') else {
@@ -440,7 +454,8 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
                 };
                 (name, rest) = (inner.to_owned(), after);
             }
-            let (name, is_turned) = match name.strip_prefix('^') {
+
+            let (name, is_negated) = match name.strip_prefix('^') {
                 Some(name) => (name.to_owned(), true),
                 None => (name, false),
             };
@@ -449,7 +464,11 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
                 let text = &text[..text.len() - rest.len()];
                 return syntax_error("invalid character class range", text);
             }
-            let kind = if (kind == 'P') == is_turned { 'p' } else { 'P' };
+            let kind = if (kind == 'P') == is_negated {
+                'p'
+            } else {
+                'P'
+            };
             return Ok(Some((format!(r"\{kind}{{{name}}}"), rest)));
         }
         _ => return Ok(None),
@@ -458,12 +477,13 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
 }
 
 /// Parses an escaped character and returns its code point and the remaining input.
-fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
+fn parse_escape(text: &str) -> Result<(u32, &str), PatternError> {
     let mut rest = &text[1..];
     if rest.is_empty() {
         return syntax_error("trailing backslash at end of expression", "");
     }
-    let character = next(&mut rest);
+
+    let character = take_char(&mut rest);
     let found = match character {
         'a' => Some(7),
         'f' => Some(12),
@@ -474,11 +494,11 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
         'x' => match rest.strip_prefix('{') {
             Some(inner) => inner.split_once('}').and_then(|(digits, after)| {
                 rest = after;
-                hex(digits)
+                parse_hex(digits)
             }),
             None => rest.get(..2).and_then(|digits| {
                 rest = &rest[2..];
-                hex(digits)
+                parse_hex(digits)
             }),
         },
         // A single digit would be a backreference, which RE2 does not support.
@@ -494,6 +514,7 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
         }
         _ => None,
     };
+
     match found {
         Some(code) => Ok((code, rest)),
         None => syntax_error("invalid escape sequence", &text[..text.len() - rest.len()]),
@@ -501,14 +522,14 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
 }
 
 /// Parses hexadecimal digits as a code point.
-fn hex(digits: &str) -> Option<u32> {
+fn parse_hex(digits: &str) -> Option<u32> {
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let code = is_hex.then(|| u32::from_str_radix(digits, 16).ok())??;
     (code <= u32::from(char::MAX)).then_some(code)
 }
 
 /// Translates the bracketed class at the start of `text` and returns the remaining input.
-fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
+fn translate_class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
     let unclosed = || syntax_error("missing closing ]", text);
     out.push('[');
     let mut rest = &text[1..];
@@ -516,6 +537,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
         out.push('^');
         rest = after;
     }
+
     let mut is_first = true;
     loop {
         if let Some(after) = rest.strip_prefix(']').filter(|_| !is_first) {
@@ -523,6 +545,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
             return Ok(after);
         }
         is_first = false;
+
         if let Some((name, after)) = rest
             .strip_prefix("[:")
             .and_then(|name| name.split_once(":]"))
@@ -541,6 +564,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
             rest = after;
             continue;
         }
+
         let range = rest;
         let Some((low, after)) = class_character(rest)? else {
             return unclosed();
@@ -548,7 +572,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
         rest = after;
         let end = rest.strip_prefix('-').filter(|end| !end.starts_with(']'));
         let Some(end) = end.filter(|end| !end.is_empty()) else {
-            member(low, low, out);
+            write_range(low, low, out);
             continue;
         };
         let Some((high, after)) = class_character(end)? else {
@@ -559,7 +583,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
             let range = &range[..range.len() - rest.len()];
             return syntax_error("invalid character class range", range);
         }
-        member(low, high, out);
+        write_range(low, high, out);
     }
 }
 
@@ -567,7 +591,7 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
 /// the end.
 fn class_character(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
     if text.starts_with('\\') {
-        return escaped(text).map(Some);
+        return parse_escape(text).map(Some);
     }
     let mut characters = text.chars();
     let character = characters.next();
@@ -578,7 +602,7 @@ fn class_character(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
 const SURROGATES: std::ops::RangeInclusive<u32> = 0xD800..=0xDFFF;
 
 /// Writes a class range, moving surrogate endpoints inwards.
-fn member(low: u32, high: u32, out: &mut String) {
+fn write_range(low: u32, high: u32, out: &mut String) {
     let low = if SURROGATES.contains(&low) {
         SURROGATES.end() + 1
     } else {
@@ -590,10 +614,10 @@ fn member(low: u32, high: u32, out: &mut String) {
         high
     };
     if low <= high {
-        code(low, out);
+        write_code_point(low, out);
         if low < high {
             out.push('-');
-            code(high, out);
+            write_code_point(high, out);
         }
     }
 }
@@ -685,7 +709,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_patterns_with_go_messages() {
-        for (source, words) in [
+        for (source, message) in [
             ("a**", "invalid nested repetition operator: `**`"),
             ("a*+", "invalid nested repetition operator: `*+`"),
             ("a??*", "invalid nested repetition operator: `??*`"),
@@ -720,7 +744,7 @@ mod tests {
         ] {
             match translate(source) {
                 Ok(translated) => panic!("{source} was accepted as {translated}"),
-                Err(error) => assert_eq!(error.to_string(), words, "{source}"),
+                Err(error) => assert_eq!(error.to_string(), message, "{source}"),
             }
         }
     }

@@ -46,22 +46,22 @@ enum PositionMode {
 
 /// Formats repeatedly, preserving more strings each time, until no string is altered.
 fn render_preserving_strings(file: &File, mode: PositionMode) -> String {
-    let mut kept = HashSet::new();
-    let strings = strings(&file.body);
+    let mut verbatim = HashSet::new();
+    let strings = string_literals(&file.body);
     loop {
-        let mut text = render(file, &kept, mode);
+        let mut text = render_file(file, &verbatim, mode);
         text.push('\n');
-        let changed = changed(&strings, &text);
+        let changed = altered_strings(&strings, &text);
         // This terminates because a preserved string cannot change.
-        if changed.iter().all(|start| kept.contains(start)) {
+        if changed.iter().all(|start| verbatim.contains(start)) {
             return text;
         }
-        kept.extend(changed);
+        verbatim.extend(changed);
     }
 }
 
-fn render(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> String {
-    let laid_out = walk::file(file, kept, mode);
+fn render_file(file: &File, verbatim: &HashSet<u32>, mode: PositionMode) -> String {
+    let laid_out = walk::file(file, verbatim, mode);
     let aligned = columns::align(&laid_out);
     let trimmed = trim::trim(&aligned);
     // The `KEEP` markers were the only invalid UTF-8, and they have been removed.
@@ -72,7 +72,8 @@ fn render(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> String {
 /// commas and terminators.
 fn is_equivalent(source: &SourceFile, printed: &SourceFile) -> bool {
     let (_, errors) = parser::parse(printed);
-    let ((before, _), (after, _)) = (lexer::lex(source), lexer::lex(printed));
+    let (before, _) = lexer::lex(source);
+    let (after, _) = lexer::lex(printed);
     let comments = |lexed: &lexer::Lexed| {
         let comments = lexed.comments.iter().flat_map(|group| &group.comments);
         comments
@@ -80,11 +81,14 @@ fn is_equivalent(source: &SourceFile, printed: &SourceFile) -> bool {
             .collect::<Vec<_>>()
     };
     !errors.has_errors()
-        && words(source, &before.tokens).eq(words(printed, &after.tokens))
+        && significant_words(source, &before.tokens).eq(significant_words(printed, &after.tokens))
         && comments(&before) == comments(&after)
 }
 
-fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item = &'a str> {
+fn significant_words<'a>(
+    source: &'a SourceFile,
+    tokens: &'a [Token],
+) -> impl Iterator<Item = &'a str> {
     let significant = |kind: TokenKind| {
         !matches!(
             kind,
@@ -105,20 +109,20 @@ fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item 
 }
 
 /// Returns the start offsets of the strings that formatting altered.
-fn changed(strings: &[(u32, &str)], printed: &str) -> Vec<u32> {
+fn altered_strings(strings: &[(u32, &str)], printed: &str) -> Vec<u32> {
     let fragile = |(_, text): &&(u32, &str)| text.contains(['\t', '\n', '\u{b}', '\u{c}']);
     if !strings.iter().any(|string| fragile(&string)) {
         return Vec::new();
     }
     let (file, _) = parser::parse(&SourceFile::new("", printed));
-    let after = self::strings(&file.body);
+    let after = string_literals(&file.body);
     let pairs = strings.iter().zip(after.iter());
     let different = pairs.filter(|((_, before), (_, after))| before != after);
     different.map(|((start, _), _)| *start).collect()
 }
 
 /// Returns the string literals of a body with their start offsets, in order.
-fn strings(body: &Body) -> Vec<(u32, &str)> {
+fn string_literals(body: &Body) -> Vec<(u32, &str)> {
     let mut found = Vec::new();
     in_body(body, &mut found);
     found

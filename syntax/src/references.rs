@@ -48,8 +48,8 @@ fn in_body(body: &Body, found: &mut Vec<Reference>) {
 fn in_expr(expr: &Expr, found: &mut Vec<Reference>) {
     match expr {
         Expr::Literal(_) | Expr::Invalid(_) => {}
-        Expr::Ident(ident) => path(vec![ident.clone()], found),
-        Expr::Access(_) => access(expr, found),
+        Expr::Ident(ident) => push_path(vec![ident.clone()], found),
+        Expr::Access(_) => collect_access(expr, found),
         Expr::Array(array) => array
             .elements
             .iter()
@@ -79,7 +79,7 @@ fn in_expr(expr: &Expr, found: &mut Vec<Reference>) {
     }
 }
 
-fn access(expr: &Expr, found: &mut Vec<Reference>) {
+fn collect_access(expr: &Expr, found: &mut Vec<Reference>) {
     let mut parts = Vec::new();
     let mut inner = expr;
     while let Expr::Access(access) = inner {
@@ -90,7 +90,7 @@ fn access(expr: &Expr, found: &mut Vec<Reference>) {
         Expr::Ident(first) => {
             parts.push(first.clone());
             parts.reverse();
-            path(parts, found);
+            push_path(parts, found);
         }
         // An access after an index or call selects a field of a value and is not part of the
         // reference.
@@ -98,7 +98,7 @@ fn access(expr: &Expr, found: &mut Vec<Reference>) {
     }
 }
 
-fn path(parts: Vec<Ident>, found: &mut Vec<Reference>) {
+fn push_path(parts: Vec<Ident>, found: &mut Vec<Reference>) {
     let span = parts
         .iter()
         .map(|part| part.span)

@@ -115,7 +115,8 @@ impl Field {
 
     /// Describes the block's label.
     pub fn label(name: &str, doc: &'static str) -> Self {
-        let (kind, type_name) = (FieldKind::Label, "string".to_owned());
+        let kind = FieldKind::Label;
+        let type_name = "string".to_owned();
         Self {
             kind,
             type_name,
@@ -127,7 +128,8 @@ impl Field {
     /// Describes the blocks of a group, each under its full name.
     pub fn stages<T: BlockEnum>(group: &'static str, prefix: &str) -> Vec<Self> {
         let stage = |variant: &Variant| {
-            let (schema, group) = (variant.schema, Some(group));
+            let schema = variant.schema;
+            let group = Some(group);
             let kind = FieldKind::Block {
                 schema,
                 repeated: true,

@@ -28,18 +28,20 @@ impl FromStr for ByteSize {
         let invalid =
             || format!("is not a valid byte size: {text:?}; expected a value such as \"5MiB\"");
         let too_large = || format!("is too large for a byte size: {text:?}");
+
         let trimmed = text.trim();
         let mut rest = trimmed.strip_prefix('+').unwrap_or(trimmed);
         let mut bytes = 0u64;
         if rest.is_empty() {
             return Err(invalid());
         }
+
         while !rest.is_empty() {
             let digit = |ch: char| ch.is_ascii_digit() || ch == '.';
             let number_end = rest.find(|ch| !digit(ch)).unwrap_or(rest.len());
             let (number, tail) = rest.split_at(number_end);
             let (unit, tail) = tail.split_at(tail.find(digit).unwrap_or(tail.len()));
-            let scale = scale(unit.trim()).ok_or_else(invalid)?;
+            let scale = unit_bytes(unit.trim()).ok_or_else(invalid)?;
             let part = match number.parse::<u64>() {
                 Ok(whole) => whole.checked_mul(scale).ok_or_else(too_large)?,
                 Err(_) => {
@@ -57,7 +59,7 @@ impl FromStr for ByteSize {
 }
 
 /// Returns the number of bytes in a unit.
-fn scale(unit: &str) -> Option<u64> {
+fn unit_bytes(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let unit = unit.strip_suffix('b').unwrap_or(&unit);
     let prefix = match unit.strip_suffix('i') {
@@ -105,6 +107,7 @@ mod tests {
         for (text, bytes) in &table {
             assert_eq!(text.parse(), Ok(ByteSize(*bytes)), "{text}");
         }
+
         for text in [
             "",
             "B",

@@ -54,7 +54,7 @@ impl SourceFile {
     /// lexer reports the first one. UTF-16 with a byte order mark is decoded, because Windows
     /// shells write it.
     pub fn from_bytes(name: impl Into<String>, bytes: &[u8]) -> Self {
-        if let Some(text) = utf16(bytes) {
+        if let Some(text) = decode_utf16(bytes) {
             return Self::new(name, text);
         }
         let invalid_at = std::str::from_utf8(bytes)
@@ -171,7 +171,7 @@ impl SourceFile {
 }
 
 /// Decodes UTF-16 if the bytes start with a byte order mark.
-fn utf16(bytes: &[u8]) -> Option<String> {
+fn decode_utf16(bytes: &[u8]) -> Option<String> {
     let (mark, rest) = bytes.split_first_chunk()?;
     let unit = match mark {
         [0xff, 0xfe] => u16::from_le_bytes,

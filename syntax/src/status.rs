@@ -20,7 +20,7 @@ pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> 
             let field = schema.field(name)?;
             let value = evaluator.evaluate(&attribute.value).ok()?;
             let value = value_to_json(&(field.shown)(&value));
-            Some(entries([
+            Some(json_object([
                 ("name", name.into()),
                 ("type", "attr".into()),
                 ("value", value),
@@ -32,7 +32,7 @@ pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> 
                 return None;
             };
             let body = body_to_json(&block.body, schema(), evaluator);
-            let mut shown = entries([
+            let mut shown = json_object([
                 ("name", name.into()),
                 ("type", "block".into()),
                 ("body", body),
@@ -43,11 +43,12 @@ pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> 
             Some(shown)
         }
     };
+
     Json::Array(body.statements.iter().filter_map(statement).collect())
 }
 
 /// Builds a JSON object. `json!` would deep-copy the values at every nesting level.
-fn entries<const N: usize>(entries: [(&str, Json); N]) -> Json {
+fn json_object<const N: usize>(entries: [(&str, Json); N]) -> Json {
     let entries = entries.into_iter();
     Json::Object(
         entries
@@ -59,7 +60,7 @@ fn entries<const N: usize>(entries: [(&str, Json); N]) -> Json {
 /// Converts exports, or any object, to a JSON array of attributes.
 pub fn object_to_json(object: &Object) -> Json {
     let attribute = |(name, value): (&String, &Value)| {
-        entries([
+        json_object([
             ("name", name.as_str().into()),
             ("type", "attr".into()),
             ("value", value_to_json(value)),
@@ -71,7 +72,7 @@ pub fn object_to_json(object: &Object) -> Json {
 /// Converts named, attribute-only blocks to a JSON array.
 pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
     let block = |(name, object): &(&str, Object)| {
-        entries([
+        json_object([
             ("name", (*name).into()),
             ("type", "block".into()),
             ("body", object_to_json(object)),
@@ -88,26 +89,26 @@ pub fn value_to_json(value: &Value) -> Json {
         Value::Number(number) => ("number", number.to_f64().into()),
         Value::String(text) => ("string", (**text).into()),
         Value::Array(values) => ("array", values.iter().map(value_to_json).collect()),
-        Value::Object(object) => ("object", fields(object)),
+        Value::Object(object) => ("object", object_fields(object)),
         Value::Function(function) => ("function", function.name().into()),
         Value::Secret(_) => ("capsule", "(secret)".into()),
         Value::OptionalSecret(secret) if secret.is_secret => ("capsule", "(secret)".into()),
         Value::OptionalSecret(secret) => ("capsule", quote(secret.expose()).into()),
         Value::Unknown => ("capsule", "(unknown)".into()),
         Value::Capsule(capsule) => match capsule.to_object() {
-            Some(object) => ("object", fields(&object)),
+            Some(object) => ("object", object_fields(&object)),
             None => (
                 "capsule",
                 format!("capsule({})", quote(capsule.type_name())).into(),
             ),
         },
     };
-    entries([("type", kind.into()), ("value", shown)])
+    json_object([("type", kind.into()), ("value", shown)])
 }
 
-fn fields(object: &Object) -> Json {
+fn object_fields(object: &Object) -> Json {
     let field = |(key, value): (&String, &Value)| {
-        entries([
+        json_object([
             ("key", key.as_str().into()),
             ("value", value_to_json(value)),
         ])

@@ -119,6 +119,7 @@ impl Library {
                 None => Ok(environment.unset()),
             }
         });
+
         names.insert("sys", namespace([("env", env)]));
         names.insert("convert", namespace([("nonsensitive", nonsensitive())]));
         names.insert("array", array::namespace());
@@ -128,6 +129,7 @@ impl Library {
         names.insert("coalesce", Value::Function(array::coalesce()));
         let json_path = Function::new("json_path", 2, json_path::json_path);
         names.insert("json_path", Value::Function(json_path));
+
         for (alias, (namespace, name)) in DEPRECATED {
             let function = names
                 .get(namespace)

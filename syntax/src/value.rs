@@ -158,7 +158,7 @@ impl PartialEq for Value {
 impl fmt::Display for Value {
     /// Formats the value in configuration syntax, with secrets redacted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        display::value(f, self, 0)
+        display::write_value(f, self, 0)
     }
 }
 

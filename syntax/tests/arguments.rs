@@ -114,13 +114,13 @@ fn with_scope(text: &str, scope: &dyn Scope) -> (Option<Example>, Diagnostics) {
     (example, decoder.finish())
 }
 
-fn good(text: &str) -> Example {
+fn decode_valid(text: &str) -> Example {
     let (example, diagnostics) = with_scope(text, &EmptyScope);
     assert!(diagnostics.is_empty(), "{}", diagnostics.render());
     example.expect("arguments")
 }
 
-fn errors(text: &str) -> Vec<String> {
+fn decode_errors(text: &str) -> Vec<String> {
     let (example, diagnostics) = with_scope(text, &EmptyScope);
     assert_eq!(example, None);
     let shown = |d: &syntax::Diagnostic| {
@@ -132,7 +132,7 @@ fn errors(text: &str) -> Vec<String> {
 
 #[test]
 fn omitted_fields_use_defaults() {
-    let example = good("endpoint = \"e:4317\"");
+    let example = decode_valid("endpoint = \"e:4317\"");
     assert_eq!(example.client.timeout, Duration::from_secs(10));
     assert_eq!(example.client.compression, Compression::Gzip);
     assert_eq!(example.headers, None);
@@ -145,12 +145,14 @@ fn omitted_fields_use_defaults() {
         }
     );
     assert!(example.rules.is_empty() && example.stages.is_empty());
-    assert!(example.marker.is_none() && good("endpoint = \"\"\nmarker { }").marker.is_some());
+    assert!(
+        example.marker.is_none() && decode_valid("endpoint = \"\"\nmarker { }").marker.is_some()
+    );
 }
 
 #[test]
 fn decodes_all_fields_in_order() {
-    let example = good(
+    let example = decode_valid(
         "endpoint = \"a\" + \"b\"\ntimeout = \"1m\"\ncompression = \"none\"\nheaders = { \"x-y\" = \"1\", \"x-z\" = 2 }\n\
          names = [\"n\"]\nqueue { size = \"5\" }\nrule \"one\" { type = \"t\" }\nrule \"two\" { }\n\
          stage.match {\n selector = \"s\"\n stage.json { expressions = { } }\n}\nstage.json { expressions = { a = \"b\" } }",
@@ -178,7 +180,7 @@ fn reports_all_errors_with_positions() {
     let text = "timeout = \"10\"\ntimeout = \"5s\"\nendpiont = \"x\"\nqueue = 5\nheaders { }\n\
                 compression = \"gzp\"\nqueue { size = -1 }\nqueue { }\nrule { }\nrool \"x\" { }\n\
                 names = [\"a\", true]\nstage.json \"l\" { expressions = 5 }\nstage.match { }";
-    let mut found = errors(text);
+    let mut found = decode_errors(text);
     found.sort_by_key(|shown| {
         shown
             .split(':')
@@ -233,7 +235,7 @@ fn unparsed_fields_are_not_reported_missing() {
 #[test]
 fn validation_error_points_at_field() {
     assert_eq!(
-        errors("endpoint = \"e\"\nnames = []"),
+        decode_errors("endpoint = \"e\"\nnames = []"),
         ["2:9 names needs at least one name"]
     );
 }
@@ -292,6 +294,7 @@ fn schema_describes_all_fields() {
         "stage.match",
     ];
     assert_eq!(names, expected);
+
     let field = |name| schema.field(name).expect("a field");
     assert!(field("endpoint").required && field("endpoint").doc == "Where to send to.");
     assert_eq!(field("timeout").default.as_deref(), Some("\"10s\""));
@@ -300,6 +303,7 @@ fn schema_describes_all_fields() {
     assert_eq!(field("compression").keywords, ["gzip", "zstd", "none"]);
     assert_eq!(field("headers").type_name, "map(secret or string)");
     assert_eq!(field("names").default.as_deref(), Some("[\"a\", \"b\"]"));
+
     let FieldKind::Block { schema, group, .. } = field("stage.match").kind else {
         panic!("a block");
     };

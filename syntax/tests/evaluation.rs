@@ -133,6 +133,7 @@ fn operator_precedence_and_types() {
         ("\"a\" + \"b\"", "\"ab\""),
         ("010 + 08", "16"),
     ]);
+
     check_errors(&[
         (
             "1 + \"a\"",
@@ -177,6 +178,7 @@ fn field_access_and_indexing() {
         ("target.job", "\"api\""),
         ("target[\"none\"]", "null"),
     ]);
+
     check_errors(&[
         (
             "list[2]",
@@ -221,6 +223,7 @@ fn secrets_propagate() {
         ("string.to_upper(plain)", "\"P\""),
         ("[secret, {a = hidden}]", "[(secret), { a = (secret) }]"),
     ]);
+
     for text in [
         "string.to_upper(secret)",
         "encoding.from_json(encoding.to_json({a = secret}))",
@@ -351,6 +354,7 @@ fn standard_library_matches_alloy() {
             "\"%!d(string=x) %!s(MISSING)%%!(EXTRA int=1)\"",
         ),
     ]);
+
     check_errors(&[
         ("array.concat([1], 2)", "2: 2 should be array, got number"),
         (
@@ -422,6 +426,7 @@ fn limit_errors_name_the_limit() {
     }
     let error = eval(&bomb).expect_err("the string is too long");
     assert!(error.contains("limit: text, 16777216 bytes"), "{error}");
+
     let verbs = [
         "%9999999d",
         "%-9999999s",
@@ -440,15 +445,18 @@ fn limit_errors_name_the_limit() {
             assert!(error.contains("limit: text"), "{verb} {argument}: {error}");
         }
     }
+
     let list = "1, ".repeat(10_000);
     let error = eval(&format!("string.format(\"%9999999v\", [{list}])")).expect_err("too long");
     assert!(error.contains("limit: text"), "{error}");
+
     let steps = Limits {
         steps: 10,
         ..Limits::default()
     };
     let error = eval_within("[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]", steps).expect_err("too many");
     assert!(error.contains("limit: steps, 10"), "{error}");
+
     let deep = format!("encoding.from_json(\"{}\")", "[".repeat(100_000));
     let error = eval(&deep).expect_err("too deep");
     assert!(error.contains("limit: nesting, 128"), "{error}");

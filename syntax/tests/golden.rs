@@ -50,7 +50,7 @@ fn scope() -> Object {
 }
 
 /// Returns the path and contents of each file in a directory.
-fn files(directory: &str) -> Vec<(PathBuf, String)> {
+fn read_files(directory: &str) -> Vec<(PathBuf, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
         .join(directory);
@@ -67,12 +67,13 @@ fn files(directory: &str) -> Vec<(PathBuf, String)> {
     paths.into_iter().map(read).collect()
 }
 
-fn compare(path: &Path, before: &str, now: &str) {
+fn compare_or_update(path: &Path, before: &str, now: &str) {
     if std::env::var_os("GOLDEN_UPDATE").is_some() {
         fs::write(path, now).expect("the file is writable");
         return;
     }
-    let (before_lines, now_lines) = (before.lines(), now.lines());
+    let before_lines = before.lines();
+    let now_lines = now.lines();
     for (number, (before, now)) in before_lines.zip(now_lines).enumerate() {
         assert_eq!(now, before, "{}:{}", path.display(), number + 1);
     }
@@ -80,7 +81,7 @@ fn compare(path: &Path, before: &str, now: &str) {
 }
 
 /// Evaluates an expression and formats the result on one line.
-fn outcome(text: &str, library: &Library) -> String {
+fn evaluate_to_line(text: &str, library: &Library) -> String {
     let source = SourceFile::new("t", text);
     let (expr, diagnostics) = syntax::parse_expression(&source);
     let scope = scope();
@@ -97,20 +98,20 @@ fn outcome(text: &str, library: &Library) -> String {
 #[test]
 fn evaluation_matches_golden_files() {
     let library = Library::new(Arc::new(FakeEnvironment), "1.2.3");
-    for (path, before) in files("evaluation") {
+    for (path, before) in read_files("evaluation") {
         let mut now = String::new();
         for line in before.lines().filter(|line| !line.starts_with(['=', '!'])) {
             writeln!(now, "{line}").unwrap();
             if !line.is_empty() && !line.starts_with('#') {
-                writeln!(now, "{}", outcome(line, &library)).unwrap();
+                writeln!(now, "{}", evaluate_to_line(line, &library)).unwrap();
             }
         }
-        compare(&path, &before, &now);
+        compare_or_update(&path, &before, &now);
     }
 }
 
 /// Regenerates the part after `---` of each case. A case starts with `=== name`.
-fn rewrite(before: &str, expected: impl Fn(&str) -> String) -> String {
+fn rewrite_cases(before: &str, expected: impl Fn(&str) -> String) -> String {
     let mut now = String::new();
     for case in before.split("=== ").skip(1) {
         let (name, rest) = case.split_once('\n').expect("a name");
@@ -122,8 +123,8 @@ fn rewrite(before: &str, expected: impl Fn(&str) -> String) -> String {
 
 #[test]
 fn formatting_matches_golden_files() {
-    for (path, before) in files("printing") {
-        let now = rewrite(&before, |source| {
+    for (path, before) in read_files("printing") {
+        let now = rewrite_cases(&before, |source| {
             let (file, diagnostics) = syntax::parse(&SourceFile::new("t", source));
             assert!(diagnostics.is_empty(), "{}", diagnostics.render());
             let printed = syntax::print(&file);
@@ -131,25 +132,27 @@ fn formatting_matches_golden_files() {
             assert_eq!(syntax::print(&again), printed, "{source}");
             printed
         });
-        compare(&path, &before, &now);
+        compare_or_update(&path, &before, &now);
     }
 }
 
 #[test]
 fn errors_match_golden_files() {
-    for (path, before) in files("errors") {
-        let now = rewrite(&before, |source| {
+    for (path, before) in read_files("errors") {
+        let now = rewrite_cases(&before, |source| {
             let (_, diagnostics) = syntax::parse(&SourceFile::new("t", source));
             let mut shown = String::new();
             for error in &diagnostics {
-                let (start, end) = (error.span.start, error.span.end);
-                let (from, to) = (error.file.position(start), error.file.position(end));
-                let place = format!("{}:{} to {}:{}", from.line, from.column, to.line, to.column);
-                writeln!(shown, "{place} {}", error.message).unwrap();
+                let start = error.span.start;
+                let end = error.span.end;
+                let from = error.file.position(start);
+                let to = error.file.position(end);
+                let range = format!("{}:{} to {}:{}", from.line, from.column, to.line, to.column);
+                writeln!(shown, "{range} {}", error.message).unwrap();
             }
             shown
         });
-        compare(&path, &before, &now);
+        compare_or_update(&path, &before, &now);
     }
 }
 

@@ -178,6 +178,7 @@ fn nesting_and_size_have_limits() {
             assert!(found[0].contains("limit: nesting, 64"), "{open}: {found:?}");
         }
     }
+
     let blocks = format!("{}{}", "a {\n".repeat(1000), "}\n".repeat(1000));
     assert!(errors(&blocks)[0].contains("limit: nesting"));
     for chain in [" + 1", ".a", "[0]", "()"] {
@@ -193,6 +194,7 @@ fn nesting_and_size_have_limits() {
             "{found:?}"
         );
     }
+
     for mistake in ["+\n", "#", "a = {\n"] {
         let found = errors(&mistake.repeat(50_000));
         assert!(
@@ -206,6 +208,7 @@ fn nesting_and_size_have_limits() {
             .concat()
             .contains("limit: errors, 100")
     );
+
     let found = errors(&" ".repeat(FILE_BYTES_MAX + 1));
     assert!(found[0].contains("limit: file size"), "{found:?}");
 }

@@ -15,16 +15,16 @@ fn words(text: &str) -> (Vec<String>, Vec<String>) {
     let source = SourceFile::new("t", text);
     let (lexed, diagnostics) = lex(&source);
     assert!(diagnostics.is_empty(), "{text}\n{}", diagnostics.render());
-    let kept = lexed.tokens.iter().filter(|token| {
+    let tokens = lexed.tokens.iter().filter(|token| {
         !matches!(
             token.kind,
             TokenKind::Comma | TokenKind::Terminator | TokenKind::End
         )
     });
-    let kept: Vec<_> = kept.collect();
+    let tokens: Vec<_> = tokens.collect();
     let word = |(index, token): (usize, &&syntax::Token)| {
         let text = source.slice(token.span);
-        let next = kept.get(index + 1).map(|token| token.kind);
+        let next = tokens.get(index + 1).map(|token| token.kind);
         // Compare keys without their quotes.
         let key = token.kind == TokenKind::String && next == Some(TokenKind::Assign);
         if key {
@@ -33,7 +33,7 @@ fn words(text: &str) -> (Vec<String>, Vec<String>) {
             text.to_owned()
         }
     };
-    let words = kept.iter().enumerate().map(word).collect();
+    let words = tokens.iter().enumerate().map(word).collect();
     let comments = lexed.comments.into_iter().flat_map(|group| group.comments);
     (words, comments.map(|comment| comment.text).collect())
 }

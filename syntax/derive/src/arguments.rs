@@ -8,15 +8,16 @@ use crate::attributes::{self, Default, FieldKind, NamedField, inner};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let fields = attributes::fields(input)?;
-    let (ident, doc) = (&input.ident, attributes::doc(&input.attrs));
+    let ident = &input.ident;
+    let doc = attributes::doc(&input.attrs);
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     let idents: Vec<_> = fields.iter().map(|named| &named.field.ident).collect();
     let descriptions = fields
         .iter()
-        .map(describe)
+        .map(describe_field)
         .collect::<syn::Result<Vec<_>>>()?;
     let decoders = fields.iter().map(decode).collect::<syn::Result<Vec<_>>>()?;
-    let StructChecks { validate, warnings } = checks(input)?;
+    let StructChecks { validate, warnings } = parse_checks(input)?;
     let validate = validate.map(|function| {
         quote! { fields.validate((#function)(&arguments))?; }
     });
@@ -60,7 +61,7 @@ struct StructChecks {
     warnings: Option<Expr>,
 }
 
-fn checks(input: &DeriveInput) -> syn::Result<StructChecks> {
+fn parse_checks(input: &DeriveInput) -> syn::Result<StructChecks> {
     let mut checks = StructChecks::default();
     let attributes = input.attrs.iter();
     for attribute in attributes.filter(|attribute| attribute.path().is_ident("arguments")) {
@@ -80,7 +81,7 @@ fn checks(input: &DeriveInput) -> syn::Result<StructChecks> {
 }
 
 /// Generates the statement that adds a field to the schema.
-fn describe(named: &NamedField<'_>) -> syn::Result<TokenStream> {
+fn describe_field(named: &NamedField<'_>) -> syn::Result<TokenStream> {
     let NamedField {
         field,
         name,
@@ -93,6 +94,7 @@ fn describe(named: &NamedField<'_>) -> syn::Result<TokenStream> {
         None => quote! { ::std::option::Option::None },
         Some(why) => quote! { ::std::option::Option::Some(#why) },
     };
+
     Ok(match kind {
         FieldKind::Attribute { default, file } => {
             let required = default.is_none() && inner(ty, "Option").is_none();
@@ -112,7 +114,8 @@ fn describe(named: &NamedField<'_>) -> syn::Result<TokenStream> {
             }
         }
         FieldKind::Block { default, min } => {
-            let (optional, list) = (inner(ty, "Option"), inner(ty, "Vec"));
+            let optional = inner(ty, "Option");
+            let list = inner(ty, "Vec");
             let repeated = list.is_some();
             let min = if repeated {
                 *min
@@ -148,7 +151,9 @@ fn decode(named: &NamedField<'_>) -> syn::Result<TokenStream> {
         ..
     } = named;
     let ty = &field.ty;
-    let (optional, list) = (inner(ty, "Option"), inner(ty, "Vec"));
+    let optional = inner(ty, "Option");
+    let list = inner(ty, "Vec");
+
     let decoded = match kind {
         FieldKind::Attribute { default, file } => {
             let decoded = match default {
@@ -173,6 +178,7 @@ fn decode(named: &NamedField<'_>) -> syn::Result<TokenStream> {
             quote! { fields.stages::<#stage>(#prefix) }
         }
     };
+
     Ok(match (unused, kind) {
         (None, _) => decoded,
         // Setting an ignored attribute to its default does not warn.
@@ -205,7 +211,7 @@ fn list_element<'a>(named: &NamedField<'a>) -> syn::Result<&'a Type> {
 fn value(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     Ok(match default {
         Default::OfType => quote! { <#ty as ::std::default::Default>::default() },
-        Default::Value(expr) => match literal(expr)? {
+        Default::Value(expr) => match literal_value(expr)? {
             Some(value) => quote! { ::syntax::decode::default_of::<#ty>(#value) },
             None => quote! { #expr },
         },
@@ -215,7 +221,7 @@ fn value(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
 /// Generates the default as a configuration value, for the reference.
 fn shown(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     if let Default::Value(expr) = default
-        && let Some(value) = literal(expr)?
+        && let Some(value) = literal_value(expr)?
     {
         return Ok(value);
     }
@@ -225,7 +231,7 @@ fn shown(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
 
 /// Converts a literal or an array of literals to a configuration value. Returns `None` for other
 /// expressions.
-fn literal(expr: &Expr) -> syn::Result<Option<TokenStream>> {
+fn literal_value(expr: &Expr) -> syn::Result<Option<TokenStream>> {
     Ok(match expr {
         Expr::Lit(expr) => match &expr.lit {
             Lit::Str(text) => Some(quote! { ::syntax::Value::from(#text) }),
@@ -251,7 +257,7 @@ fn literal(expr: &Expr) -> syn::Result<Option<TokenStream>> {
             let elements = array
                 .elems
                 .iter()
-                .map(literal)
+                .map(literal_value)
                 .collect::<syn::Result<Vec<_>>>()?;
             let elements: Option<Vec<_>> = elements.into_iter().collect();
             elements.map(|elements| quote! { ::syntax::Value::array([#(#elements),*]) })

@@ -44,7 +44,7 @@ pub(crate) struct NamedField<'a> {
 pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<NamedField<'_>>> {
     match &input.data {
         Data::Struct(data) => match &data.fields {
-            Fields::Named(fields) => fields.named.iter().map(named).collect(),
+            Fields::Named(fields) => fields.named.iter().map(parse_field).collect(),
             Fields::Unit => Ok(Vec::new()),
             Fields::Unnamed(_) => Err(syn::Error::new_spanned(input, "expected named fields")),
         },
@@ -55,26 +55,28 @@ pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<NamedField<'_>>> {
     }
 }
 
-fn named(field: &Field) -> syn::Result<NamedField<'_>> {
+fn parse_field(field: &Field) -> syn::Result<NamedField<'_>> {
     let ident = field
         .ident
         .as_ref()
         .map(ToString::to_string)
         .unwrap_or_default();
     let mut name = ident.strip_prefix("r#").unwrap_or(&ident).to_owned();
-    let (mut kind, mut unused) = (None, None);
+    let mut kind = None;
+    let mut unused = None;
+
     for attribute in &field.attrs {
         let path = attribute.path();
         let found = if path.is_ident("attr") {
-            attr(attribute, &mut name, &mut unused)?
+            parse_attr(attribute, &mut name, &mut unused)?
         } else if path.is_ident("block") {
-            block(attribute, &mut name, &mut unused)?
+            parse_block(attribute, &mut name, &mut unused)?
         } else if path.is_ident("label") {
             FieldKind::Label
         } else if path.is_ident("squash") {
             FieldKind::Squash
         } else if path.is_ident("stages") {
-            stages(attribute)?
+            parse_stages(attribute)?
         } else {
             continue;
         };
@@ -86,6 +88,7 @@ fn named(field: &Field) -> syn::Result<NamedField<'_>> {
             ));
         }
     }
+
     let wanted = "the field needs #[attr], #[block], #[label], #[squash] or #[stages]";
     let kind = kind.ok_or_else(|| syn::Error::new_spanned(field, wanted))?;
     Ok(NamedField {
@@ -97,13 +100,14 @@ fn named(field: &Field) -> syn::Result<NamedField<'_>> {
     })
 }
 
-fn attr(
+fn parse_attr(
     attribute: &Attribute,
     name: &mut String,
     unused: &mut Option<String>,
 ) -> syn::Result<FieldKind> {
-    let (mut default, mut file) = (None, false);
-    nested(attribute, |meta| {
+    let mut default = None;
+    let mut file = false;
+    parse_nested(attribute, |meta| {
         if meta.path.is_ident("file") {
             file = true;
         } else if meta.path.is_ident("name") {
@@ -124,13 +128,14 @@ fn attr(
     Ok(FieldKind::Attribute { default, file })
 }
 
-fn block(
+fn parse_block(
     attribute: &Attribute,
     name: &mut String,
     unused: &mut Option<String>,
 ) -> syn::Result<FieldKind> {
-    let (mut default, mut min) = (false, 0);
-    nested(attribute, |meta| {
+    let mut default = false;
+    let mut min = 0;
+    parse_nested(attribute, |meta| {
         if meta.path.is_ident("name") {
             *name = meta.value()?.parse::<LitStr>()?.value();
         } else if meta.path.is_ident("unused") {
@@ -147,9 +152,9 @@ fn block(
     Ok(FieldKind::Block { default, min })
 }
 
-fn stages(attribute: &Attribute) -> syn::Result<FieldKind> {
+fn parse_stages(attribute: &Attribute) -> syn::Result<FieldKind> {
     let mut prefix = String::new();
-    nested(attribute, |meta| {
+    parse_nested(attribute, |meta| {
         if !meta.path.is_ident("prefix") {
             return Err(meta.error("expected `prefix`"));
         }
@@ -159,7 +164,7 @@ fn stages(attribute: &Attribute) -> syn::Result<FieldKind> {
     Ok(FieldKind::Stages { prefix })
 }
 
-fn nested(
+fn parse_nested(
     attribute: &Attribute,
     parse: impl FnMut(syn::meta::ParseNestedMeta<'_>) -> syn::Result<()>,
 ) -> syn::Result<()> {

@@ -17,7 +17,8 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
             "every field of an exports struct must be an #[attr]",
         ));
     }
-    let (ident, doc) = (&input.ident, attributes::doc(&input.attrs));
+    let ident = &input.ident;
+    let doc = attributes::doc(&input.attrs);
     let idents: Vec<_> = fields.iter().map(|named| &named.field.ident).collect();
     let names: Vec<_> = fields.iter().map(|named| &named.name).collect();
     let docs: Vec<_> = fields.iter().map(|named| &named.doc).collect();

@@ -11,13 +11,16 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
             "this derive supports only enums",
         ));
     };
-    let (ident, visibility) = (&input.ident, &input.vis);
+    let ident = &input.ident;
+    let visibility = &input.vis;
     let word = if any_case(input)? {
         quote! { text.to_lowercase().as_str() }
     } else {
         quote! { text.as_str() }
     };
-    let (mut variants, mut words, mut arms) = (Vec::new(), Vec::new(), Vec::new());
+    let mut variants = Vec::new();
+    let mut words = Vec::new();
+    let mut arms = Vec::new();
     for variant in &data.variants {
         if !matches!(variant.fields, Fields::Unit) {
             return Err(syn::Error::new_spanned(

@@ -30,7 +30,7 @@ pub struct Fields<'f, 'a> {
 pub struct Invalid {
     field: Option<String>,
     /// For a list of strings, the element's index and the byte offset of the error in it.
-    place: Option<(usize, usize)>,
+    position: Option<(usize, usize)>,
     message: String,
     /// Additional errors.
     others: Vec<Self>,
@@ -42,7 +42,7 @@ impl Invalid {
     /// Narrows the location to byte `offset` of one string in a list.
     #[must_use]
     pub fn within(mut self, element: usize, offset: usize) -> Self {
-        self.place = Some((element, offset));
+        self.position = Some((element, offset));
         self
     }
 
@@ -60,7 +60,7 @@ impl From<String> for Invalid {
     fn from(message: String) -> Self {
         Self {
             field: None,
-            place: None,
+            position: None,
             message,
             others: Vec::new(),
         }
@@ -77,7 +77,7 @@ impl<F: Into<String>, M: Into<String>> From<(F, M)> for Invalid {
     fn from((field, message): (F, M)) -> Self {
         Self {
             field: Some(field.into()),
-            place: None,
+            position: None,
             message: message.into(),
             others: Vec::new(),
         }
@@ -236,7 +236,7 @@ impl<'f, 'a> Fields<'f, 'a> {
             Ok(value) => Some(value),
             Err(error) => {
                 if !error.is_unknown() {
-                    let span = locate(&attribute.value, &error);
+                    let span = locate_error(&attribute.value, &error);
                     let dot = if error.path().is_empty() { " " } else { "" };
                     self.decoder.error(span, format!("{name}{dot}{error}"));
                 }
@@ -299,7 +299,8 @@ impl<'f, 'a> Fields<'f, 'a> {
             return Some(block);
         }
         let evaluator = self.decoder.evaluator;
-        let (header, diagnostics) = (self.decoder.header, Default::default());
+        let header = self.decoder.header;
+        let diagnostics = Default::default();
         let name = name.to_owned();
         let mut decoder = Decoder {
             evaluator,
@@ -364,7 +365,7 @@ impl<'f, 'a> Fields<'f, 'a> {
     fn report_invalid(&mut self, mut invalid: Invalid) {
         let others = std::mem::take(&mut invalid.others);
         for invalid in [invalid].into_iter().chain(others) {
-            let (span, message) = self.place(invalid);
+            let (span, message) = self.locate_invalid(invalid);
             self.decoder.error(span, message);
         }
     }
@@ -372,34 +373,37 @@ impl<'f, 'a> Fields<'f, 'a> {
     /// Reports warnings about values that are accepted but not honoured.
     pub fn warn(&mut self, found: impl IntoIterator<Item = impl Into<Invalid>>) {
         for found in found {
-            let (span, message) = self.place(found.into());
+            let (span, message) = self.locate_invalid(found.into());
             let warning = Diagnostic::warning(self.decoder.evaluator.file(), span, message);
             self.decoder.push(warning);
         }
     }
 
     /// Warns if an ignored attribute or block is set.
-    pub fn unused(&mut self, name: &str, why: &str) {
+    pub fn unused(&mut self, name: &str, reason: &str) {
         if self.attributes.contains_key(name) || !self.named(name).is_empty() {
-            self.warn([(name, format!("has no effect: {why}"))]);
+            self.warn([(name, format!("has no effect: {reason}"))]);
         }
     }
 
     /// Returns the span of a validation error and its message, prefixed with the field name.
-    fn place(&self, invalid: Invalid) -> (Span, String) {
+    fn locate_invalid(&self, invalid: Invalid) -> (Span, String) {
         let Invalid {
             field,
-            place,
+            position,
             message,
             ..
         } = invalid;
         let Some(name) = field else {
             return (self.decoder.header, message);
         };
-        let attribute = self.attributes.get(name.as_str()).map(|found| match place {
-            Some((element, offset)) => locate_text(&found.value, element, offset),
-            None => found.value.span(),
-        });
+        let attribute = self
+            .attributes
+            .get(name.as_str())
+            .map(|found| match position {
+                Some((element, offset)) => locate_text(&found.value, element, offset),
+                None => found.value.span(),
+            });
         let block = || self.named(&name).first().map(|block| block.header());
         let span = attribute.or_else(block).unwrap_or(self.decoder.header);
         (span, format!("{name} {message}"))
@@ -447,7 +451,7 @@ pub fn default_of<T: FromValue>(value: Value) -> T {
 }
 
 /// Returns the innermost sub-expression that a conversion error refers to.
-fn locate(expr: &Expr, error: &ValueError) -> Span {
+fn locate_error(expr: &Expr, error: &ValueError) -> Span {
     let mut at = expr;
     for step in error.path() {
         while let Expr::Paren(paren) = at {

@@ -61,6 +61,7 @@ impl Lexer<'_> {
                 return;
             }
         };
+
         if base == 16 {
             self.offset += 1;
         }
@@ -74,6 +75,7 @@ impl Lexer<'_> {
             code = code.wrapping_mul(base).wrapping_add(digit);
             self.offset += 1;
         }
+
         if code > max || (0xD800..0xE000).contains(&code) {
             self.error(
                 start,

@@ -66,7 +66,8 @@ impl Parser<'_> {
         right: ParsedExpression,
     ) -> ParsedExpression {
         let height = left.height.max(right.height);
-        let (left, right) = (Box::new(left.expr), Box::new(right.expr));
+        let left = Box::new(left.expr);
+        let right = Box::new(right.expr);
         self.grow(
             height,
             Expr::Binary(Binary {
@@ -140,7 +141,8 @@ impl Parser<'_> {
         self.close(TokenKind::RightBracket);
         self.leave();
         let height = tree.height.max(index.height);
-        let (value, index) = (Box::new(tree.expr), Box::new(index.expr));
+        let value = Box::new(tree.expr);
+        let index = Box::new(index.expr);
         let close = self.previous_end.saturating_sub(1);
         self.grow(
             height,
@@ -207,6 +209,7 @@ impl Parser<'_> {
             self.error(end, "expected a value, found the end of the line");
             return ParsedExpression::leaf(Expr::Invalid(end));
         }
+
         let token = self.token();
         let kind = token.kind;
         match kind {
@@ -317,6 +320,7 @@ impl Parser<'_> {
             return;
         }
         self.advance();
+
         // A statement inside brackets means that they were not closed. Inside braces it may be a
         // field.
         let unclosed = |parser: &Self| until != TokenKind::RightCurly && parser.starts_statement();
@@ -325,6 +329,7 @@ impl Parser<'_> {
             if self.kind() == until || self.eat(TokenKind::Comma) {
                 continue;
             }
+
             let line_end = self.kind() == TokenKind::Terminator;
             match self.kind() {
                 TokenKind::Terminator => {
@@ -336,6 +341,7 @@ impl Parser<'_> {
                 }
                 _ => self.expected(&format!("`,` or {until}")),
             }
+
             // Skip the rest of this element and resume at the next.
             self.recovering = false;
             self.skip(|parser| matches!(parser.kind(), TokenKind::Comma | TokenKind::Terminator));
@@ -348,6 +354,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.close(until);
         self.leave();
     }

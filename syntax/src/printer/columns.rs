@@ -44,7 +44,9 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
     let mut padding_left = PADDING_MAX;
     let mut section = TableSection::default();
     let mut line = Vec::new();
-    let (mut start, mut keep) = (0, false);
+    let mut start = 0;
+    let mut keep = false;
+
     for (at, byte) in text.iter().enumerate() {
         match byte {
             &KEEP => keep = !keep,
@@ -65,6 +67,7 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
             _ => {}
         }
     }
+
     line.push(TableCell::new(&text[start..], false));
     section.push(line);
     section.write(&mut out, &mut padding_left);

@@ -71,7 +71,7 @@ impl<'a> LayoutWriter<'a> {
 
     /// Sets the source position of the next token.
     pub(super) fn at(&mut self, offset: u32) -> &mut Self {
-        self.next = self.place(offset);
+        self.next = self.position_at(offset);
         self
     }
 
@@ -96,7 +96,7 @@ impl<'a> LayoutWriter<'a> {
     }
 
     /// Writes a token verbatim.
-    pub(super) fn kept(&mut self, text: &str) -> &mut Self {
+    pub(super) fn verbatim(&mut self, text: &str) -> &mut Self {
         self.write_word(text, true)
     }
 
@@ -160,6 +160,7 @@ impl<'a> LayoutWriter<'a> {
             self.write_space(if between { b' ' } else { b'\t' }, 1);
             return;
         }
+
         // For a comment on its own line, apply the indentation, drop the first other whitespace,
         // and keep the rest buffered.
         let indents = |space: &Option<PendingSpace>| {
@@ -169,6 +170,7 @@ impl<'a> LayoutWriter<'a> {
             self.waiting[first] = None;
             self.write_waiting(first);
         }
+
         let lines = line.saturating_sub(self.last.line);
         if lines > 0 {
             self.write_space(b'\x0c', lines.min(LINE_ENDS_MAX));
@@ -176,8 +178,8 @@ impl<'a> LayoutWriter<'a> {
     }
 
     fn comment(&mut self, comment: &Comment) {
-        let place = self.place(comment.span.start);
-        self.write(place, &comment.text, true);
+        let position = self.position_at(comment.span.start);
+        self.write(position, &comment.text, true);
     }
 
     /// Writes the whitespace after a comment.
@@ -224,7 +226,7 @@ impl<'a> LayoutWriter<'a> {
         self.line_start = matches!(byte, b'\n' | b'\x0c');
     }
 
-    fn write(&mut self, place: SourcePosition, text: &str, keep: bool) {
+    fn write(&mut self, position: SourcePosition, text: &str, keep: bool) {
         self.write_indent();
         if keep {
             self.out.push(KEEP);
@@ -239,8 +241,8 @@ impl<'a> LayoutWriter<'a> {
             .filter(|byte| matches!(byte, b'\n' | b'\x0c'))
             .count() as u32;
         self.last = SourcePosition {
-            offset: place.offset + text.len() as u32,
-            line: place.line + lines,
+            offset: position.offset + text.len() as u32,
+            line: position.line + lines,
         };
         self.next = self.last;
     }
@@ -251,7 +253,7 @@ impl<'a> LayoutWriter<'a> {
         }
     }
 
-    fn place(&self, offset: u32) -> SourcePosition {
+    fn position_at(&self, offset: u32) -> SourcePosition {
         SourcePosition {
             offset,
             line: self.source.line_of(offset),

@@ -13,17 +13,17 @@ struct AstPrinter<'a> {
     source: &'a SourceFile,
     layout: LayoutWriter<'a>,
     /// The start offsets of the strings to preserve verbatim.
-    kept: &'a HashSet<u32>,
+    verbatim: &'a HashSet<u32>,
     mode: PositionMode,
 }
 
-pub(super) fn file(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> Vec<u8> {
+pub(super) fn file(file: &File, verbatim: &HashSet<u32>, mode: PositionMode) -> Vec<u8> {
     let layout = LayoutWriter::new(&file.source, &file.comments);
     let source = &file.source;
     let mut walk = AstPrinter {
         source,
         layout,
-        kept,
+        verbatim,
         mode,
     };
     walk.statements(&file.body);
@@ -42,6 +42,7 @@ impl AstPrinter<'_> {
             {
                 self.layout.space(PendingSpace::Break);
             }
+
             match statement {
                 Statement::Attribute(attribute) => {
                     self.layout
@@ -52,6 +53,7 @@ impl AstPrinter<'_> {
                 }
                 Statement::Block(block) => self.block(block),
             }
+
             // A multi-line statement is not aligned with the next one.
             let lines = if self.many_lines(span) {
                 PendingSpace::Break
@@ -101,7 +103,9 @@ impl AstPrinter<'_> {
                 self.layout.at(literal.span.start);
                 match literal.kind {
                     TokenKind::Number => self.layout.number(&literal.text),
-                    _ if self.kept.contains(&literal.span.start) => self.layout.kept(&literal.text),
+                    _ if self.verbatim.contains(&literal.span.start) => {
+                        self.layout.verbatim(&literal.text)
+                    }
                     _ => self.layout.word(&literal.text),
                 };
             }
@@ -147,7 +151,9 @@ impl AstPrinter<'_> {
             }
             // This occurs only after a parse error, so print the source text.
             Expr::Invalid(span) => {
-                self.layout.at(span.start).kept(self.source.slice(*span));
+                self.layout
+                    .at(span.start)
+                    .verbatim(self.source.slice(*span));
             }
         }
     }
@@ -167,6 +173,7 @@ impl AstPrinter<'_> {
             } else if index > 0 {
                 self.layout.space(PendingSpace::Blank);
             }
+
             previous = span.last();
             self.expr(element);
             if index + 1 < array.elements.len() {
@@ -176,6 +183,7 @@ impl AstPrinter<'_> {
                 self.layout.space(PendingSpace::Unindent);
             }
         }
+
         if !array.elements.is_empty() && !self.same_line(previous, close) {
             self.layout.sign(",");
             self.layout
@@ -208,6 +216,7 @@ impl AstPrinter<'_> {
             } else if index > 0 {
                 self.layout.space(PendingSpace::Blank);
             }
+
             // Track the key's position, not the value's, so that a field after a multi-line value
             // starts a new line.
             previous = start + field.name.text.len().saturating_sub(1) as u32;
@@ -219,6 +228,7 @@ impl AstPrinter<'_> {
                 self.layout.sign(",");
             }
         }
+
         if !object.fields.is_empty() && !self.same_line(previous, close) {
             self.layout.sign(",").space(PendingSpace::Break);
         }
@@ -244,6 +254,7 @@ impl AstPrinter<'_> {
         self.expr(&call.function);
         self.guessed(call.open);
         self.layout.sign("(");
+
         let mut previous = call.open;
         for (index, argument) in call.arguments.iter().enumerate() {
             let span = argument.span();
@@ -262,6 +273,7 @@ impl AstPrinter<'_> {
                 self.layout.space(PendingSpace::Unindent);
             }
         }
+
         // Alloy also adds a comma inside empty parentheses, which it then cannot parse.
         if !call.arguments.is_empty() && !self.same_line(previous, call.close) {
             self.layout.sign(",").space(PendingSpace::Break);

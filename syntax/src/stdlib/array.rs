@@ -54,20 +54,21 @@ fn is_empty(value: &Value) -> bool {
 
 pub(super) fn concat(arguments: &Arguments<'_>) -> Call {
     if let [only] = arguments.values() {
-        array(arguments, 0)?;
+        array_argument(arguments, 0)?;
         return Ok(only.clone());
     }
     let mut all = Vec::new();
     for index in 0..arguments.values().len() {
-        all.extend(array(arguments, index)?.iter().cloned());
+        all.extend(array_argument(arguments, index)?.iter().cloned());
     }
     Ok(Value::array(all))
 }
 
 /// Joins two lists of objects on the given keys. Fields of the right object take precedence.
 fn combine_maps(arguments: &Arguments<'_>) -> Call {
-    let (left, right) = (objects(arguments, 0)?, objects(arguments, 1)?);
-    let keys = strings(arguments, 2)?;
+    let left = object_elements(arguments, 0)?;
+    let right = object_elements(arguments, 1)?;
+    let keys = string_elements(arguments, 2)?;
     if keys.is_empty() {
         return Err(FunctionError::argument(
             2,
@@ -82,17 +83,19 @@ fn combine_maps(arguments: &Arguments<'_>) -> Call {
         }
         None => false,
     };
+
     let all: Vec<usize> = (0..right.len()).collect();
     // Index the right side, because both lists can hold thousands of targets.
     let by_text = by_text(&right, &keys[0]);
     let mut joined = Vec::new();
-    for (a, original) in left.iter().zip(array(arguments, 0)?.iter()) {
+    for (a, original) in left.iter().zip(array_argument(arguments, 0)?.iter()) {
         let candidates = match (a.get(&keys[0]), &by_text) {
             (Some(Value::String(text)), Some(by_text)) if !keep_left => {
                 by_text.get(text).map_or(&[][..], Vec::as_slice)
             }
             _ => &all,
         };
+
         arguments.budget().take_steps(candidates.len())?;
         for b in candidates.iter().map(|index| &right[*index]) {
             let agree = |key: &Arc<str>| match (a.get(key), b.get(key)) {
@@ -129,7 +132,7 @@ fn by_text(objects: &[Object], key: &str) -> Option<HashMap<Arc<str>, Vec<usize>
 
 /// Groups objects by the string value of a key, in order of first occurrence.
 fn group_by(arguments: &Arguments<'_>) -> Call {
-    let list = objects(arguments, 0)?;
+    let list = object_elements(arguments, 0)?;
     let Value::String(key) = &arguments.values()[1] else {
         let message = format!("should be string, got {}", arguments.values()[1].describe());
         return Err(FunctionError::argument(1, message));
@@ -138,6 +141,7 @@ fn group_by(arguments: &Arguments<'_>) -> Call {
         let message = format!("should be bool, got {}", arguments.values()[2].describe());
         return Err(FunctionError::argument(2, message));
     };
+
     let mut groups: IndexMap<Arc<str>, Vec<Value>> = IndexMap::new();
     for (index, object) in list.into_iter().enumerate() {
         let group = match object.get(key) {
@@ -152,6 +156,7 @@ fn group_by(arguments: &Arguments<'_>) -> Call {
         };
         groups.entry(group).or_default().push(Value::Object(object));
     }
+
     let groups = groups.into_iter().map(|(text, items)| {
         let items = ("items".to_owned(), Value::array(items));
         Value::object([(key.to_string(), Value::String(text)), items])
@@ -159,7 +164,7 @@ fn group_by(arguments: &Arguments<'_>) -> Call {
     Ok(Value::array(groups))
 }
 
-fn array<'a>(
+fn array_argument<'a>(
     arguments: &'a Arguments<'_>,
     index: usize,
 ) -> Result<&'a Arc<Vec<Value>>, FunctionError> {
@@ -173,8 +178,11 @@ fn array<'a>(
 }
 
 /// Returns an array's strings. Unlike elsewhere, numbers are not converted.
-fn strings(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, FunctionError> {
-    let values = array(arguments, index)?.iter().enumerate();
+fn string_elements(
+    arguments: &Arguments<'_>,
+    index: usize,
+) -> Result<Vec<Arc<str>>, FunctionError> {
+    let values = array_argument(arguments, index)?.iter().enumerate();
     let text = |(at, value): (usize, &Value)| match value {
         Value::String(text) => Ok(Arc::clone(text)),
         other => {
@@ -186,8 +194,8 @@ fn strings(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, Fun
 }
 
 /// Returns an array's objects, converting capsules that have an object form.
-fn objects(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Object>, FunctionError> {
-    let values = array(arguments, index)?.iter().enumerate();
+fn object_elements(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Object>, FunctionError> {
+    let values = array_argument(arguments, index)?.iter().enumerate();
     let object = |(at, value): (usize, &Value)| {
         value.as_object().ok_or_else(|| {
             let message = format!("[{at}] should be object, got {}", value.describe());

@@ -203,12 +203,14 @@ impl<'a> Sprintf<'a> {
                 self.good_index = false;
             }
         }
+
         if self.at + 1 < self.format.len() && self.eat(b'.') {
             after_index = self.precision(after_index);
         }
         if !after_index {
             self.index();
         }
+
         let Some(verb) = self.verb() else {
             self.printer.text(b"%!(NOVERB)");
             return Ok(false);
@@ -270,6 +272,7 @@ impl<'a> Sprintf<'a> {
         if self.format.get(self.at) != Some(&b'[') {
             return false;
         }
+
         self.reordered = true;
         let rest = &self.format[self.at..];
         let length = rest
@@ -281,6 +284,7 @@ impl<'a> Sprintf<'a> {
             self.at += 1;
             return false;
         };
+
         let inner = std::str::from_utf8(&rest[1..length]).unwrap_or_default();
         self.at += length + 1;
         let plain = inner.bytes().all(|byte| byte.is_ascii_digit());

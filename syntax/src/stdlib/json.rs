@@ -20,14 +20,14 @@ pub(super) fn print(value: &Value, bytes_max: usize) -> Result<EncodedJson, Stri
         text: String::new(),
         secret: false,
     };
-    write(&mut printed, value, bytes_max, 0)?;
+    write_value(&mut printed, value, bytes_max, 0)?;
     Ok(printed)
 }
 
 /// Maximum nesting depth. Values from a configuration or from JSON never exceed it.
 const DEPTH_MAX: usize = 256;
 
-fn write(
+fn write_value(
     printed: &mut EncodedJson,
     value: &Value,
     bytes_max: usize,
@@ -42,11 +42,12 @@ fn write(
             "is nested too deeply (limit: nesting, {DEPTH_MAX})"
         ));
     }
+
     match value {
         Value::Null => out.push_str("null"),
         Value::Bool(true) => out.push_str("true"),
         Value::Bool(false) => out.push_str("false"),
-        Value::Number(Number::Float(value)) => float(out, *value)?,
+        Value::Number(Number::Float(value)) => write_float(out, *value)?,
         Value::Number(number) => out.push_str(&number.to_string()),
         Value::String(text) => push_json_string(out, text),
         Value::Secret(text) => {
@@ -63,7 +64,7 @@ fn write(
                 if index > 0 {
                     printed.text.push(',');
                 }
-                write(printed, element, bytes_max, depth + 1)?;
+                write_value(printed, element, bytes_max, depth + 1)?;
             }
             printed.text.push(']');
         }
@@ -78,7 +79,7 @@ fn write(
                     }
                     push_json_string(&mut printed.text, key);
                     printed.text.push(':');
-                    write(printed, element, bytes_max, depth + 1)?;
+                    write_value(printed, element, bytes_max, depth + 1)?;
                 }
                 printed.text.push('}');
             }
@@ -93,7 +94,7 @@ fn write(
     Ok(())
 }
 
-fn float(out: &mut String, value: f64) -> Result<(), String> {
+fn write_float(out: &mut String, value: f64) -> Result<(), String> {
     if !value.is_finite() {
         return Err(format!("contains {value}, which cannot be encoded as JSON"));
     }

@@ -77,6 +77,7 @@ impl<'a> PathEvaluator<'a, '_> {
             found.push(at);
             return Ok(());
         };
+
         match step {
             PathStep::Root => self.step(self.root, rest, found),
             PathStep::Here => self.step(at, rest, found),
@@ -123,8 +124,8 @@ impl<'a> PathEvaluator<'a, '_> {
                 _ => Vec::new(),
             },
             PathStep::Nth(index) => {
-                let list = list(at);
-                nth(list.len(), *index)
+                let list = array_elements(at);
+                resolve_index(list.len(), *index)
                     .and_then(|index| list.get(index))
                     .into_iter()
                     .collect()
@@ -135,8 +136,8 @@ impl<'a> PathEvaluator<'a, '_> {
                 parts.collect::<Result<Vec<_>, _>>()?.concat()
             }
             PathStep::Slice { start, end, step } => {
-                let list = list(at);
-                slice(list.len(), *start, *end, *step)
+                let list = array_elements(at);
+                slice_indexes(list.len(), *start, *end, *step)
                     .map(|index| &list[index])
                     .collect()
             }
@@ -163,7 +164,7 @@ fn children<'a>(at: &'a Value) -> Box<dyn Iterator<Item = &'a Value> + 'a> {
 }
 
 /// Returns the elements of an array, or nothing for other values.
-fn list(at: &Value) -> &[Value] {
+fn array_elements(at: &Value) -> &[Value] {
     match at {
         Value::Array(list) => list,
         _ => &[],
@@ -174,7 +175,7 @@ fn is_container(at: &Value) -> bool {
     matches!(at, Value::Array(_) | Value::Object(_))
 }
 
-fn nth(length: usize, index: i64) -> Option<usize> {
+fn resolve_index(length: usize, index: i64) -> Option<usize> {
     let index = if index < 0 {
         index.checked_add(length as i64)?
     } else {
@@ -184,7 +185,7 @@ fn nth(length: usize, index: i64) -> Option<usize> {
 }
 
 /// Returns the indexes that a slice selects.
-fn slice(
+fn slice_indexes(
     length: usize,
     start: i64,
     end: Option<i64>,
@@ -202,6 +203,7 @@ fn slice(
     if start >= length || step == 0 {
         return Box::new(std::iter::empty());
     }
+
     let end = end.map_or(length, from_end).min(length);
     let stride = usize::try_from(step.unsigned_abs()).unwrap_or(usize::MAX);
     if step > 0 {
@@ -234,7 +236,7 @@ mod tests {
         "max": 10
     }"#;
 
-    fn found(path: &str) -> Result<String, String> {
+    fn evaluate_path(path: &str) -> Result<String, String> {
         let steps = parser::parse(path)?;
         let root = json::parse(SHOP, json::NumberMode::Exact)?;
         let budget = Budget::new(Limits::default());
@@ -278,7 +280,7 @@ mod tests {
             ("$.store.*[*].tags[*]", r#""x" "y""#),
         ];
         for (path, expected) in table {
-            assert_eq!(found(path).as_deref(), Ok(expected), "{path}");
+            assert_eq!(evaluate_path(path).as_deref(), Ok(expected), "{path}");
         }
     }
 
@@ -311,7 +313,7 @@ mod tests {
             ("[?(@.author.name == 'n')]", "C"),
         ];
         for (filter, expected) in table {
-            let titles = found(&format!("$.store.book{filter}.title"));
+            let titles = evaluate_path(&format!("$.store.book{filter}.title"));
             let titles = titles.map(|titles| titles.replace('"', ""));
             assert_eq!(titles.as_deref(), Ok(expected), "{filter}");
         }
@@ -336,7 +338,7 @@ mod tests {
             .into_iter()
             .chain([deep.as_str(), &high, &long])
         {
-            let error = found(path).expect_err(path);
+            let error = evaluate_path(path).expect_err(path);
             assert!(error.contains("is not a valid JSONPath"), "{error}");
         }
     }

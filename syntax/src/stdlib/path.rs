@@ -7,13 +7,13 @@ pub(super) fn namespace() -> Value {
     let join = Function::with_arity("file.path_join", 0, None, |arguments| {
         let parts = (0..arguments.values().len()).map(|index| arguments.get::<String>(index));
         let parts = parts.collect::<Result<Vec<_>, _>>()?;
-        arguments.text(join(&parts))
+        arguments.text(join_paths(&parts))
     });
     super::namespace([("path_join", join)])
 }
 
 /// Joins the non-empty parts with slashes and resolves `.`, `..` and repeated slashes.
-fn join(parts: &[String]) -> String {
+fn join_paths(parts: &[String]) -> String {
     let parts: Vec<&str> = parts
         .iter()
         .map(String::as_str)
@@ -24,29 +24,30 @@ fn join(parts: &[String]) -> String {
     }
     let path = parts.join("/");
     let rooted = path.starts_with('/');
-    let mut kept: Vec<&str> = Vec::new();
+
+    let mut segments: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
             "" | "." => {}
-            ".." => match kept.last() {
-                Some(last) if *last != ".." => drop(kept.pop()),
+            ".." => match segments.last() {
+                Some(last) if *last != ".." => drop(segments.pop()),
                 // `..` at the root is ignored.
                 None if rooted => {}
-                _ => kept.push(".."),
+                _ => segments.push(".."),
             },
-            part => kept.push(part),
+            part => segments.push(part),
         }
     }
-    match (rooted, kept.is_empty()) {
-        (true, _) => format!("/{}", kept.join("/")),
+    match (rooted, segments.is_empty()) {
+        (true, _) => format!("/{}", segments.join("/")),
         (false, true) => ".".to_owned(),
-        (false, false) => kept.join("/"),
+        (false, false) => segments.join("/"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::join;
+    use super::join_paths;
 
     #[test]
     fn paths_are_joined_and_cleaned() {
@@ -63,7 +64,7 @@ mod tests {
         ];
         for (parts, expected) in table {
             let parts: Vec<String> = parts.iter().map(|part| (*part).to_owned()).collect();
-            assert_eq!(join(&parts), *expected, "{parts:?}");
+            assert_eq!(join_paths(&parts), *expected, "{parts:?}");
         }
     }
 }

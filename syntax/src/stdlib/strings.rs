@@ -5,18 +5,20 @@ use crate::function::{Arguments, Function, FunctionError};
 use crate::value::Value;
 
 pub(super) fn namespace() -> Value {
-    let one = |name: &str, convert: fn(&str) -> String| {
+    let unary = |name: &str, convert: fn(&str) -> String| {
         Function::new(format!("string.{name}"), 1, move |arguments| {
             let text: String = arguments.get(0)?;
             arguments.text(convert(&text))
         })
     };
-    let two = |name: &str, convert: fn(&str, &str) -> String| {
+    let binary = |name: &str, convert: fn(&str, &str) -> String| {
         Function::new(format!("string.{name}"), 2, move |arguments| {
-            let (text, other): (String, String) = (arguments.get(0)?, arguments.get(1)?);
+            let text: String = arguments.get(0)?;
+            let other: String = arguments.get(1)?;
             arguments.text(convert(&text, &other))
         })
     };
+
     super::namespace([
         (
             "format",
@@ -27,33 +29,37 @@ pub(super) fn namespace() -> Value {
         ("split", Function::new("string.split", 2, split)),
         (
             "to_lower",
-            one("to_lower", |text| text.chars().map(lower).collect()),
+            unary("to_lower", |text| {
+                text.chars().map(simple_lowercase).collect()
+            }),
         ),
         (
             "to_upper",
-            one("to_upper", |text| text.chars().map(upper).collect()),
+            unary("to_upper", |text| {
+                text.chars().map(simple_uppercase).collect()
+            }),
         ),
         (
             "trim",
-            two("trim", |text, set| {
+            binary("trim", |text, set| {
                 text.trim_matches(|ch| set.contains(ch)).to_owned()
             }),
         ),
         (
             "trim_prefix",
-            two("trim_prefix", |text, prefix| {
+            binary("trim_prefix", |text, prefix| {
                 text.strip_prefix(prefix).unwrap_or(text).to_owned()
             }),
         ),
         (
             "trim_suffix",
-            two("trim_suffix", |text, suffix| {
+            binary("trim_suffix", |text, suffix| {
                 text.strip_suffix(suffix).unwrap_or(text).to_owned()
             }),
         ),
         (
             "trim_space",
-            one("trim_space", |text| text.trim().to_owned()),
+            unary("trim_space", |text| text.trim().to_owned()),
         ),
     ])
 }
@@ -69,7 +75,8 @@ fn join(arguments: &Arguments<'_>) -> Call {
 
 fn replace(arguments: &Arguments<'_>) -> Call {
     let text: String = arguments.get(0)?;
-    let (old, new): (String, String) = (arguments.get(1)?, arguments.get(2)?);
+    let old: String = arguments.get(1)?;
+    let new: String = arguments.get(2)?;
     let found = text.matches(old.as_str()).count();
     check_budget(
         arguments,
@@ -105,7 +112,7 @@ fn check_budget(arguments: &Arguments<'_>, length: usize) -> Result<(), Function
 }
 
 /// Maps one character to one, as Go does. A character whose uppercase form is longer is unchanged.
-fn upper(ch: char) -> char {
+fn simple_uppercase(ch: char) -> char {
     match ch {
         // Greek letters with an iota subscript have single-character title-case forms.
         '\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}' => {
@@ -114,19 +121,19 @@ fn upper(ch: char) -> char {
         '\u{1fb3}' => '\u{1fbc}',
         '\u{1fc3}' => '\u{1fcc}',
         '\u{1ff3}' => '\u{1ffc}',
-        ch => single(ch.to_uppercase(), ch),
+        ch => single_character(ch.to_uppercase(), ch),
     }
 }
 
-fn lower(ch: char) -> char {
+fn simple_lowercase(ch: char) -> char {
     match ch {
         // A capital I with a dot.
         '\u{130}' => 'i',
-        ch => single(ch.to_lowercase(), ch),
+        ch => single_character(ch.to_lowercase(), ch),
     }
 }
 
-fn single(mut mapped: impl Iterator<Item = char>, otherwise: char) -> char {
+fn single_character(mut mapped: impl Iterator<Item = char>, otherwise: char) -> char {
     match (mapped.next(), mapped.next()) {
         (Some(only), None) => only,
         _ => otherwise,

@@ -77,6 +77,7 @@ impl<'a> YamlDecoder<'a> {
         if let NodeContent::Alias(target) = node.content {
             return self.alias(target, node, depth);
         }
+
         self.enter(node, depth)?;
         self.open.insert(id);
         let decoded = match &node.content {
@@ -108,6 +109,7 @@ impl<'a> YamlDecoder<'a> {
             NodeContent::Alias(_) => DecodedValue::new(Value::Null, []),
         };
         self.open.remove(&id);
+
         // Aliases can create deep nesting from a flat document.
         if decoded.depth + depth > DATA_NESTING_MAX {
             return Err(too_deep(node));
@@ -196,10 +198,12 @@ impl<'a> YamlDecoder<'a> {
                 .iter()
                 .try_for_each(|map| self.merge(*map, fields, depth, false));
         }
+
         let target = self.document.target(id);
         let NodeContent::Mapping(pairs) = &target.content else {
             return Err(node.error("a merge key (`<<`) needs a map, or a list of maps"));
         };
+
         self.enter(node, depth)?;
         let target_id = self.document.target_id(id);
         if !self.open.insert(target_id) {
@@ -240,7 +244,8 @@ fn too_deep(node: &YamlNode) -> String {
 
 impl DecodedValue {
     fn new<'a>(value: Value, parts: impl IntoIterator<Item = &'a Self>) -> Self {
-        let (mut nodes, mut depth) = (1usize, 0);
+        let mut nodes = 1usize;
+        let mut depth = 0;
         for part in parts {
             nodes = nodes.saturating_add(part.nodes);
             depth = depth.max(part.depth + 1);

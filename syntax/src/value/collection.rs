@@ -38,7 +38,7 @@ impl<T: FromValue> FromValue for Vec<T> {
         };
         let element =
             |(index, value)| T::from_value(value).map_err(|e: ValueError| e.in_element(index));
-        all(values.iter().enumerate().map(element))
+        collect_results(values.iter().enumerate().map(element))
     }
 
     fn type_name() -> String {
@@ -101,17 +101,19 @@ impl FromValue for Object {
 }
 
 /// Converts each field of an object.
-fn fields<T: FromValue, M: FromIterator<(String, T)>>(value: &Value) -> Result<M, ValueError> {
+fn convert_fields<T: FromValue, M: FromIterator<(String, T)>>(
+    value: &Value,
+) -> Result<M, ValueError> {
     let object = Object::from_value(value)?;
     let field = |(name, value): (&String, &Value)| match T::from_value(value) {
         Ok(value) => Ok((name.clone(), value)),
         Err(error) => Err(error.in_field(name)),
     };
-    all(object.iter().map(field))
+    collect_results(object.iter().map(field))
 }
 
 /// Collects the results. A real error takes precedence over an unknown value.
-fn all<T, C: FromIterator<T>>(
+fn collect_results<T, C: FromIterator<T>>(
     results: impl Iterator<Item = Result<T, ValueError>>,
 ) -> Result<C, ValueError> {
     let mut unknown = None;
@@ -142,7 +144,7 @@ fn map_name<T: FromValue>() -> String {
 
 impl<T: FromValue> FromValue for BTreeMap<String, T> {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
-        fields(value)
+        convert_fields(value)
     }
 
     fn type_name() -> String {
@@ -156,7 +158,7 @@ impl<T: FromValue> FromValue for BTreeMap<String, T> {
 
 impl<T: FromValue, S: BuildHasher + Default> FromValue for HashMap<String, T, S> {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
-        fields(value)
+        convert_fields(value)
     }
 
     fn type_name() -> String {
@@ -170,7 +172,7 @@ impl<T: FromValue, S: BuildHasher + Default> FromValue for HashMap<String, T, S>
 
 impl<T: FromValue> FromValue for IndexMap<String, T> {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
-        fields(value)
+        convert_fields(value)
     }
 
     fn type_name() -> String {

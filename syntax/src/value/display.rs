@@ -9,10 +9,11 @@ use crate::literal::quote;
 /// Maximum nesting depth to print, because external data can be deeply nested.
 const DEPTH_MAX: usize = 32;
 
-pub(super) fn value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> fmt::Result {
+pub(super) fn write_value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> fmt::Result {
     if depth > DEPTH_MAX {
         return f.write_str("...");
     }
+
     match value {
         Value::Null => f.write_str("null"),
         Value::Bool(value) => write!(f, "{value}"),
@@ -24,7 +25,7 @@ pub(super) fn value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> 
                 if index > 0 {
                     f.write_str(", ")?;
                 }
-                self::value(f, element, depth + 1)?;
+                write_value(f, element, depth + 1)?;
             }
             f.write_str("]")
         }
@@ -41,7 +42,7 @@ pub(super) fn value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> 
                     f.write_str(&quote(key))?
                 }
                 f.write_str(" = ")?;
-                self::value(f, element, depth + 1)?;
+                write_value(f, element, depth + 1)?;
             }
             f.write_str(" }")
         }

@@ -40,12 +40,13 @@ pub(crate) fn binary(
         TokenKind::NotEqual => return Ok(Value::Bool(!equal(left, right))),
         _ => {}
     }
-    let (unified_left, unified_right) = unify(left, right);
+
+    let (unified_left, unified_right) = unify_operands(left, right);
     for (right_side, original, operand) in
         [(false, left, &unified_left), (true, right, &unified_right)]
     {
-        if !accepts(operator, operand) {
-            let wanted = wanted(operator);
+        if !accepts_operand(operator, operand) {
+            let wanted = expected_types(operator);
             let message = format!(
                 "should be {wanted} for {operator}, got {}",
                 original.describe()
@@ -56,6 +57,7 @@ pub(crate) fn binary(
             });
         }
     }
+
     let mismatch = || OperandError {
         right: true,
         message: format!(
@@ -71,7 +73,7 @@ pub(crate) fn binary(
         })),
         (Value::String(a), Value::String(b)) => Ok(match operator {
             TokenKind::Add => format!("{a}{b}").into(),
-            _ => Value::Bool(compare(operator, a.partial_cmp(b))),
+            _ => Value::Bool(satisfies_order(operator, a.partial_cmp(b))),
         }),
         (Value::Secret(a), Value::Secret(b)) => {
             let joined = format!("{}{}", a.expose(), b.expose());
@@ -86,7 +88,7 @@ pub(crate) fn binary(
             }))
         }
         (Value::Number(a), Value::Number(b)) => {
-            arithmetic(*a, operator, *b).map_err(|message| OperandError {
+            apply_arithmetic(*a, operator, *b).map_err(|message| OperandError {
                 right: true,
                 message: message.to_owned(),
             })
@@ -95,7 +97,7 @@ pub(crate) fn binary(
     }
 }
 
-fn accepts(operator: TokenKind, operand: &Value) -> bool {
+fn accepts_operand(operator: TokenKind, operand: &Value) -> bool {
     match operand {
         Value::Bool(_) => matches!(operator, TokenKind::And | TokenKind::Or),
         Value::Number(_) => !matches!(operator, TokenKind::And | TokenKind::Or),
@@ -105,7 +107,7 @@ fn accepts(operator: TokenKind, operand: &Value) -> bool {
     }
 }
 
-fn wanted(operator: TokenKind) -> &'static str {
+fn expected_types(operator: TokenKind) -> &'static str {
     match operator {
         TokenKind::And | TokenKind::Or => "bool",
         TokenKind::Add => "number, string or secret",
@@ -116,7 +118,7 @@ fn wanted(operator: TokenKind) -> &'static str {
 
 /// Converts a secret and a string to a common type. Anything combined with a secret becomes a
 /// secret.
-fn unify(left: &Value, right: &Value) -> (Value, Value) {
+fn unify_operands(left: &Value, right: &Value) -> (Value, Value) {
     use Value::{OptionalSecret as Optional, String as Text};
     let secret = |text: &str| Value::Secret(Secret::new(text));
     let optional = |text: &str| Optional(OptionalSecret::secret(text));
@@ -153,14 +155,14 @@ pub(super) fn equal(left: &Value, right: &Value) -> bool {
         | (Value::String(_), Value::Secret(_) | Value::OptionalSecret(_))
         | (Value::Secret(_), Value::OptionalSecret(_))
         | (Value::OptionalSecret(_), Value::Secret(_)) => {
-            let (left, right) = unify(left, right);
+            let (left, right) = unify_operands(left, right);
             equal(&left, &right)
         }
         _ => false,
     }
 }
 
-fn compare(operator: TokenKind, order: Option<std::cmp::Ordering>) -> bool {
+fn satisfies_order(operator: TokenKind, order: Option<std::cmp::Ordering>) -> bool {
     match operator {
         TokenKind::Less => order.is_some_and(std::cmp::Ordering::is_lt),
         TokenKind::LessEqual => order.is_some_and(std::cmp::Ordering::is_le),
@@ -169,10 +171,15 @@ fn compare(operator: TokenKind, order: Option<std::cmp::Ordering>) -> bool {
     }
 }
 
-fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value, &'static str> {
+fn apply_arithmetic(
+    left: Number,
+    operator: TokenKind,
+    right: Number,
+) -> Result<Value, &'static str> {
     if matches!(operator, TokenKind::Div | TokenKind::Mod) && right.is_zero() {
         return Err("is zero (division by zero)");
     }
+
     Ok(match left.pair(right) {
         NumberPair::Uint(a, b) => match operator {
             TokenKind::Add => a.wrapping_add(b).into(),
@@ -180,8 +187,8 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Mul => a.wrapping_mul(b).into(),
             TokenKind::Div => (a / b).into(),
             TokenKind::Mod => (a % b).into(),
-            TokenKind::Pow => power(a, b).into(),
-            _ => Value::Bool(compare(operator, a.partial_cmp(&b))),
+            TokenKind::Pow => wrapping_power(a, b).into(),
+            _ => Value::Bool(satisfies_order(operator, a.partial_cmp(&b))),
         },
         NumberPair::Int(a, b) => match operator {
             TokenKind::Add => a.wrapping_add(b).into(),
@@ -190,10 +197,10 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Div => a.wrapping_div(b).into(),
             TokenKind::Mod => a.wrapping_rem(b).into(),
             // Wrapping multiplication gives the same bits for signed and unsigned integers.
-            TokenKind::Pow if b >= 0 => (power(a as u64, b as u64) as i64).into(),
+            TokenKind::Pow if b >= 0 => (wrapping_power(a as u64, b as u64) as i64).into(),
             TokenKind::Pow if a == 1 => 1i64.into(),
             TokenKind::Pow => a.into(),
-            _ => Value::Bool(compare(operator, a.partial_cmp(&b))),
+            _ => Value::Bool(satisfies_order(operator, a.partial_cmp(&b))),
         },
         NumberPair::Float(a, b) => match operator {
             TokenKind::Add => (a + b).into(),
@@ -202,13 +209,13 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Div => (a / b).into(),
             TokenKind::Mod => (a % b).into(),
             TokenKind::Pow => a.powf(b).into(),
-            _ => Value::Bool(compare(operator, a.partial_cmp(&b))),
+            _ => Value::Bool(satisfies_order(operator, a.partial_cmp(&b))),
         },
     })
 }
 
 /// Uses exponentiation by squaring, because the exponent can be arbitrarily large.
-fn power(mut base: u64, mut exponent: u64) -> u64 {
+fn wrapping_power(mut base: u64, mut exponent: u64) -> u64 {
     let mut result = 1u64;
     while exponent > 0 {
         if exponent & 1 == 1 {

@@ -13,7 +13,7 @@ pub(super) enum NumberBase {
 }
 
 /// Formats an integer with its sign, prefix and leading zeros.
-pub(super) fn integer(
+pub(super) fn format_integer(
     flags: &FormatFlags,
     magnitude: u64,
     negative: bool,
@@ -26,6 +26,7 @@ pub(super) fn integer(
         FormatFlags { space: true, .. } => " ",
         _ => "",
     };
+
     let digits_min = match (flags.precision, flags.width) {
         (Some(0), _) if magnitude == 0 => return String::new(),
         (Some(precision), _) => precision,
@@ -40,6 +41,7 @@ pub(super) fn integer(
         NumberBase::UpperHex => format!("{magnitude:X}"),
     };
     let zeros = "0".repeat(digits_min.saturating_sub(digits.len()));
+
     let prefix = match base {
         _ if verb == 'O' => "0o",
         _ if !flags.sharp => "",
@@ -83,7 +85,7 @@ pub(super) fn quoted_character(code: u64, ascii: bool) -> String {
 }
 
 /// `U+0041`, and with `#` the character as well.
-pub(super) fn unicode(flags: &FormatFlags, code: u64) -> String {
+pub(super) fn format_unicode(flags: &FormatFlags, code: u64) -> String {
     let digits = flags.precision.unwrap_or(4).max(4);
     let hex = format!("{code:X}");
     let text = format!("U+{}{hex}", "0".repeat(digits.saturating_sub(hex.len())));
@@ -99,7 +101,7 @@ pub(super) fn unicode(flags: &FormatFlags, code: u64) -> String {
 
 /// Formats a float with `b`, `e`, `E`, `f`, `g`, `G`, `x` or `X`. Without a precision, it uses the
 /// fewest digits that round-trip.
-pub(super) fn float(
+pub(super) fn format_float(
     flags: &FormatFlags,
     value: f64,
     verb: char,
@@ -112,6 +114,7 @@ pub(super) fn float(
         FormatFlags { space: true, .. } => " ",
         _ => "",
     };
+
     if !value.is_finite() {
         // Go always prints the sign of infinity.
         return match (value.is_nan(), sign) {
@@ -120,6 +123,7 @@ pub(super) fn float(
             (false, sign) => format!("{sign}Inf"),
         };
     }
+
     let magnitude = value.abs();
     let digits = match verb {
         'f' => match precision {
@@ -129,11 +133,12 @@ pub(super) fn float(
             }
             None => format!("{magnitude}"),
         },
-        'e' | 'E' => scientific(magnitude, precision),
-        'b' => binary(magnitude),
-        'x' | 'X' => hexadecimal(magnitude, precision),
-        _ => general(magnitude, precision),
+        'e' | 'E' => format_scientific(magnitude, precision),
+        'b' => format_binary(magnitude),
+        'x' | 'X' => format_hexadecimal(magnitude, precision),
+        _ => format_general(magnitude, precision),
     };
+
     let digits = if flags.sharp && verb != 'b' {
         alternate_form(&digits, verb, precision)
     } else {
@@ -147,7 +152,7 @@ pub(super) fn float(
 }
 
 /// `1.5e+06`: an exponent has at least two digits.
-fn scientific(magnitude: f64, precision: Option<usize>) -> String {
+fn format_scientific(magnitude: f64, precision: Option<usize>) -> String {
     let (shown, zeros) = within_digits(precision.unwrap_or(0));
     let text = match precision {
         Some(_) => format!("{magnitude:.shown$e}"),
@@ -165,7 +170,7 @@ fn scientific(magnitude: f64, precision: Option<usize>) -> String {
 const FRACTION_BITS: u32 = 52;
 
 /// Splits a float into an integer mantissa and a binary exponent.
-fn parts(magnitude: f64) -> (u64, i32) {
+fn split_float(magnitude: f64) -> (u64, i32) {
     let bits = magnitude.to_bits();
     let fraction = bits & ((1 << FRACTION_BITS) - 1);
     // Subnormal floats have no implicit leading one.
@@ -176,15 +181,15 @@ fn parts(magnitude: f64) -> (u64, i32) {
 }
 
 /// Formats a decimal mantissa and a binary exponent, such as `4503599627370496p-52`.
-fn binary(magnitude: f64) -> String {
-    let (whole, exponent) = parts(magnitude);
+fn format_binary(magnitude: f64) -> String {
+    let (whole, exponent) = split_float(magnitude);
     format!("{whole}p{exponent:+}")
 }
 
 /// `0x1.8p+01`: hexadecimal digits and a power of two.
-fn hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
+fn format_hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
     const DIGITS: usize = FRACTION_BITS as usize / 4;
-    let (mut whole, mut exponent) = parts(magnitude);
+    let (mut whole, mut exponent) = split_float(magnitude);
     if whole == 0 {
         exponent = 0;
     } else {
@@ -192,17 +197,21 @@ fn hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
         whole <<= shift;
         exponent += FRACTION_BITS as i32 - shift as i32;
     }
+
     if let Some(dropped) = precision.filter(|digits| *digits < DIGITS) {
         // Round half to even.
         let bits = 4 * (DIGITS - dropped) as u32;
-        let (kept, rest, half) = (whole >> bits, whole & ((1 << bits) - 1), 1 << (bits - 1));
-        let up = rest > half || rest == half && kept & 1 == 1;
-        whole = (kept + u64::from(up)) << bits;
+        let truncated = whole >> bits;
+        let rest = whole & ((1 << bits) - 1);
+        let half = 1 << (bits - 1);
+        let rounds_up = rest > half || rest == half && truncated & 1 == 1;
+        whole = (truncated + u64::from(rounds_up)) << bits;
         if whole >> (FRACTION_BITS + 1) > 0 {
             whole >>= 1;
             exponent += 1;
         }
     }
+
     let fraction = format!("{:013x}", whole & ((1 << FRACTION_BITS) - 1));
     let fraction = match precision {
         None => fraction.trim_end_matches('0').to_owned(),
@@ -210,10 +219,8 @@ fn hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
         Some(digits) => fraction + &"0".repeat(digits - DIGITS),
     };
     let point = if fraction.is_empty() { "" } else { "." };
-    let (sign, power) = (
-        if exponent < 0 { '-' } else { '+' },
-        exponent.unsigned_abs(),
-    );
+    let sign = if exponent < 0 { '-' } else { '+' };
+    let power = exponent.unsigned_abs();
     format!(
         "0x{}{point}{fraction}p{sign}{power:02}",
         whole >> FRACTION_BITS
@@ -231,7 +238,7 @@ fn within_digits(precision: usize) -> (usize, String) {
 
 /// Formats `%g`: uses an exponent if it is below -4 or exceeds the precision, and omits trailing
 /// zeros.
-fn general(magnitude: f64, precision: Option<usize>) -> String {
+fn format_general(magnitude: f64, precision: Option<usize>) -> String {
     let digits_max = precision.map(|precision| precision.max(1));
     let text = match digits_max {
         Some(digits) => format!("{magnitude:.*e}", within_digits(digits - 1).0),
@@ -247,7 +254,7 @@ fn general(magnitude: f64, precision: Option<usize>) -> String {
         Some(digits) => digits as i64,
     };
     if exponent < -4 || exponent >= limit {
-        return scientific(magnitude, Some(significant as usize - 1));
+        return format_scientific(magnitude, Some(significant as usize - 1));
     }
     let decimals = (significant - exponent - 1).max(0) as usize;
     format!("{magnitude:.decimals$}")

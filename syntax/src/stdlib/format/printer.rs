@@ -1,7 +1,9 @@
 //! Formats one argument with one verb.
 
 use super::Argument;
-use super::number::{NumberBase, character, float, integer, quoted_character, unicode};
+use super::number::{
+    NumberBase, character, format_float, format_integer, format_unicode, quoted_character,
+};
 use crate::literal::{quote, quote_ascii};
 
 /// The flags, width and precision of a directive.
@@ -65,8 +67,8 @@ impl FormatPrinter {
     }
 
     /// Writes an inline error, such as `%!d(MISSING)`.
-    pub(super) fn inline_error(&mut self, verb: char, what: &str) {
-        self.text(format!("%!{verb}({what})").as_bytes());
+    pub(super) fn inline_error(&mut self, verb: char, problem: &str) {
+        self.text(format!("%!{verb}({problem})").as_bytes());
     }
 
     /// Writes a value with its type, such as `int=5`.
@@ -100,7 +102,13 @@ impl FormatPrinter {
             }
             Argument::Uint(value) if verb == 'v' && self.flags.sharp_v => {
                 self.flags.sharp = true;
-                self.padded_number(integer(&self.flags, *value, false, NumberBase::Hex, verb));
+                self.padded_number(format_integer(
+                    &self.flags,
+                    *value,
+                    false,
+                    NumberBase::Hex,
+                    verb,
+                ));
                 self.flags.sharp = false;
             }
             Argument::Uint(value) => self.integer(argument, *value, false, verb),
@@ -142,12 +150,12 @@ impl FormatPrinter {
                 } else {
                     magnitude
                 };
-                let text = unicode(&self.flags, code);
+                let text = format_unicode(&self.flags, code);
                 return self.padded_number(text);
             }
             _ => return self.bad(argument, verb),
         };
-        let text = integer(&self.flags, magnitude, negative, base, verb);
+        let text = format_integer(&self.flags, magnitude, negative, base, verb);
         self.padded_number(text);
     }
 
@@ -160,7 +168,7 @@ impl FormatPrinter {
             'b' | 'x' | 'X' => (verb, None),
             _ => return self.bad(argument, verb),
         };
-        let text = float(&self.flags, value, kind, self.flags.precision.or(precision));
+        let text = format_float(&self.flags, value, kind, self.flags.precision.or(precision));
         let finite = value.is_finite();
         let zeros = self.flags.zero && !self.flags.minus && finite;
         match self.flags.width {

@@ -111,6 +111,7 @@ impl JsonReader<'_> {
                 "is nested too deeply to be read as JSON (limit: nesting, {DATA_NESTING_MAX} levels)"
             ));
         }
+
         self.at += 1;
         self.skip_whitespace();
         let mut first = true;
@@ -124,6 +125,7 @@ impl JsonReader<'_> {
             element(self)?;
             self.skip_whitespace();
         }
+
         self.at += 1;
         self.nesting -= 1;
         Ok(())
@@ -173,7 +175,8 @@ impl JsonReader<'_> {
             .code()
             .ok_or_else(|| self.expected("four hexadecimal digits"))?;
         self.at += 6;
-        let (high, low) = (0xd800..0xdc00, 0xdc00..0xe000);
+        let high = 0xd800..0xdc00;
+        let low = 0xdc00..0xe000;
         let second = self.code().filter(|second| low.contains(second));
         if let Some(second) = second.filter(|_| high.contains(&code)) {
             self.at += 6;
@@ -196,6 +199,7 @@ impl JsonReader<'_> {
         if !self.eat("0") && self.digits() == 0 {
             return Err(self.expected("a digit"));
         }
+
         let whole = self.at;
         let mut fraction = 0;
         let point = self.eat(".");
@@ -205,6 +209,7 @@ impl JsonReader<'_> {
                 return Err(self.expected("a digit"));
             }
         }
+
         let mut exponent = 0;
         if self.eat("e") || self.eat("E") {
             let _sign = self.eat("+") || self.eat("-");
@@ -214,6 +219,7 @@ impl JsonReader<'_> {
             }
             exponent = self.text[digits..self.at].parse().unwrap_or(u64::MAX);
         }
+
         let text = &self.text[start..self.at];
         let float = text.parse::<f64>().unwrap_or(f64::NAN);
         if self.numbers == NumberMode::Floats {
@@ -305,6 +311,7 @@ mod tests {
             let exact = if exact.is_empty() { floats } else { exact };
             assert_eq!(shown(NumberMode::Exact).as_deref(), Ok(exact), "{text}");
         }
+
         for text in ["", " ", "1.", "1e400", "\u{feff}1"] {
             assert!(parse(text, NumberMode::Floats).is_err(), "{text}");
             assert!(parse(text, NumberMode::Exact).is_ok(), "{text}");
@@ -341,6 +348,7 @@ mod tests {
                 assert!(error.contains(expected), "{text}: {error}");
             }
         }
+
         let deep = "[".repeat(100_000);
         let error = parse(&deep, NumberMode::Floats).expect_err("too deep");
         assert!(error.contains("limit: nesting, 128"), "{error}");

@@ -120,7 +120,7 @@ impl FilterOperator {
 
 impl FilterExpression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
-        regex(pattern).map(Self::Regex).ok_or_else(|| {
+        compile_regex(pattern).map(Self::Regex).ok_or_else(|| {
             format!("is not a valid JSONPath: invalid regular expression {pattern:?}")
         })
     }
@@ -141,7 +141,7 @@ impl FilterExpression {
     }
 }
 
-fn regex(pattern: &str) -> Option<Regex> {
+fn compile_regex(pattern: &str) -> Option<Regex> {
     RegexBuilder::new(&translate(pattern).ok()?)
         .size_limit(REGEX_BYTES_MAX)
         .build()
@@ -167,7 +167,7 @@ impl PathFilter {
                 left: combination,
                 total: 1,
             };
-            let outcome = eval(&self.condition, search, at, &mut choice)?;
+            let outcome = evaluate_filter(&self.condition, search, at, &mut choice)?;
             if outcome.is_true() {
                 return Ok(true);
             }
@@ -210,15 +210,16 @@ impl FilterValue<'_> {
     }
 }
 
-fn eval<'a>(
+fn evaluate_filter<'a>(
     expression: &FilterExpression,
     search: &PathEvaluator<'a, '_>,
     at: &'a Value,
     choice: &mut MatchCombination,
 ) -> Result<FilterValue<'a>, String> {
     search.budget.take_steps(1)?;
-    let mut part = |inner: &FilterExpression| eval(inner, search, at, choice);
+    let mut part = |inner: &FilterExpression| evaluate_filter(inner, search, at, choice);
     let boolean = |value: bool| FilterValue::Value(value.into());
+
     Ok(match expression {
         FilterExpression::Value(value) => FilterValue::Value(value.clone()),
         FilterExpression::List(list) => FilterValue::Value(Value::array(list.iter().cloned())),
@@ -244,7 +245,9 @@ fn eval<'a>(
             let text = part(left)?;
             let pattern = match &**right {
                 FilterExpression::Regex(regex) => Some(regex.clone()),
-                pattern => compiled(part(pattern)?.value(), search, |pattern| pattern.to_owned())?,
+                pattern => {
+                    compile_pattern(part(pattern)?.value(), search, |pattern| pattern.to_owned())?
+                }
             };
             let text = text.value().and_then(text_of);
             boolean(
@@ -254,18 +257,19 @@ fn eval<'a>(
             )
         }
         FilterExpression::Binary(left, operator, right) => {
-            let (left, right) = (part(left)?, part(right)?);
-            binary(&left, *operator, &right)
+            let left = part(left)?;
+            let right = part(right)?;
+            apply_binary(&left, *operator, &right)
         }
         FilterExpression::Length(inner) => match part(inner)?.value() {
-            Some(Value::String(text)) => FilterValue::Value(count(text.len())),
-            Some(Value::Array(list)) => FilterValue::Value(count(list.len())),
-            Some(Value::Object(fields)) => FilterValue::Value(count(fields.len())),
+            Some(Value::String(text)) => FilterValue::Value(count_value(text.len())),
+            Some(Value::Array(list)) => FilterValue::Value(count_value(list.len())),
+            Some(Value::Object(fields)) => FilterValue::Value(count_value(fields.len())),
             _ => FilterValue::Nothing,
         },
         FilterExpression::Count(inner) => match &**inner {
             FilterExpression::Path(steps) => {
-                FilterValue::Value(count(search.get(at, steps)?.len()))
+                FilterValue::Value(count_value(search.get(at, steps)?.len()))
             }
             _ => FilterValue::Nothing,
         },
@@ -274,10 +278,11 @@ fn eval<'a>(
             pattern,
             whole,
         } => {
-            let (text, pattern) = (part(text)?, part(pattern)?);
+            let text = part(text)?;
+            let pattern = part(pattern)?;
             let full = |pattern: &str| {
                 if *whole {
-                    anchored(pattern)
+                    anchor_pattern(pattern)
                 } else {
                     pattern.to_owned()
                 }
@@ -285,7 +290,7 @@ fn eval<'a>(
             let pattern = pattern
                 .value()
                 .filter(|pattern| text_of(pattern) != Some(""));
-            let pattern = compiled(pattern, search, full)?;
+            let pattern = compile_pattern(pattern, search, full)?;
             let text = text.value().and_then(text_of);
             let matches = pattern.zip(text).map(|(regex, text)| regex.is_match(text));
             matches.map_or(FilterValue::Nothing, boolean)
@@ -300,28 +305,28 @@ fn text_of(value: &Value) -> Option<&str> {
     }
 }
 
-fn count(count: usize) -> Value {
+fn count_value(count: usize) -> Value {
     Value::from(count as i64)
 }
 
 /// Compiles a string value as a regular expression. Returns `None` if it is invalid.
-fn compiled(
+fn compile_pattern(
     pattern: Option<&Value>,
     search: &PathEvaluator<'_, '_>,
     full: impl Fn(&str) -> String,
 ) -> Result<Option<Regex>, String> {
     let pattern = pattern.and_then(text_of);
     search.budget.take_steps(REGEX_STEPS)?;
-    Ok(pattern.and_then(|pattern| regex(&full(pattern))))
+    Ok(pattern.and_then(|pattern| compile_regex(&full(pattern))))
 }
 
-fn anchored(pattern: &str) -> String {
+fn anchor_pattern(pattern: &str) -> String {
     let start = if pattern.starts_with('^') { "" } else { "^" };
     let end = if pattern.ends_with('$') { "" } else { "$" };
     format!("{start}{pattern}{end}")
 }
 
-fn binary<'a>(
+fn apply_binary<'a>(
     left: &FilterValue<'a>,
     operator: FilterOperator,
     right: &FilterValue<'a>,
@@ -330,8 +335,8 @@ fn binary<'a>(
     match operator {
         FilterOperator::Or => boolean(left.is_true() || right.is_true()),
         FilterOperator::And => boolean(left.is_true() && right.is_true()),
-        FilterOperator::Equal => boolean(equal(left, right)),
-        FilterOperator::NotEqual => boolean(!equal(left, right)),
+        FilterOperator::Equal => boolean(are_equal(left, right)),
+        FilterOperator::NotEqual => boolean(!are_equal(left, right)),
         FilterOperator::Has => match right.value() {
             Some(Value::Bool(wanted)) => boolean(*wanted == left.value().is_some()),
             _ => boolean(false),
@@ -347,10 +352,10 @@ fn binary<'a>(
             _ => boolean(false),
         },
         FilterOperator::Add | FilterOperator::Sub | FilterOperator::Mul | FilterOperator::Div => {
-            arithmetic(left.value(), operator, right.value())
+            apply_arithmetic(left.value(), operator, right.value())
                 .map_or(FilterValue::Nothing, FilterValue::Value)
         }
-        _ => boolean(ordered(left.value(), operator, right.value())),
+        _ => boolean(compare_order(left.value(), operator, right.value())),
     }
 }
 
@@ -363,7 +368,7 @@ fn is_empty(value: &Value) -> Option<bool> {
     }
 }
 
-fn equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
+fn are_equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
     match (left.value(), right.value()) {
         (None, None) => true,
         (Some(a), Some(b)) => a.equals(b),
@@ -371,7 +376,7 @@ fn equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
     }
 }
 
-fn ordered(left: Option<&Value>, operator: FilterOperator, right: Option<&Value>) -> bool {
+fn compare_order(left: Option<&Value>, operator: FilterOperator, right: Option<&Value>) -> bool {
     let order = match (left, right) {
         (Some(Value::Number(Number::Int(a))), Some(Value::Number(Number::Int(b)))) => {
             a.partial_cmp(b)
@@ -388,7 +393,7 @@ fn ordered(left: Option<&Value>, operator: FilterOperator, right: Option<&Value>
     })
 }
 
-fn arithmetic(
+fn apply_arithmetic(
     left: Option<&Value>,
     operator: FilterOperator,
     right: Option<&Value>,
@@ -400,6 +405,7 @@ fn arithmetic(
         (Value::Number(a), Value::Number(b)) => (a, b),
         _ => return None,
     };
+
     if let (Number::Int(a), Number::Int(b)) = (*a, *b) {
         return Some(match operator {
             FilterOperator::Add => a.wrapping_add(b).into(),
@@ -409,7 +415,9 @@ fn arithmetic(
             _ => a.wrapping_div(b).into(),
         });
     }
-    let (a, b) = (a.to_f64(), b.to_f64());
+
+    let a = a.to_f64();
+    let b = b.to_f64();
     Some(match operator {
         FilterOperator::Add => (a + b).into(),
         FilterOperator::Sub => (a - b).into(),

@@ -251,6 +251,7 @@ impl JsonPathParser<'_> {
         if self.nesting > NESTING_MAX {
             return Err(self.syntax_error());
         }
+
         self.skip_whitespace();
         let rest = &self.path[self.at..];
         let operand = match self.peek() {
@@ -281,6 +282,7 @@ impl JsonPathParser<'_> {
                 self.call(&rest[..end])?
             }
         };
+
         self.nesting -= 1;
         Ok(operand)
     }

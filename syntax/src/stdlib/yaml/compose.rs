@@ -88,7 +88,7 @@ impl<'a> YamlComposer<'a> {
                 let line = error.marker().line();
                 // The parser looks ahead, and has a limit of its own for brackets.
                 if error.info() == TOO_MANY_BRACKETS {
-                    within(DATA_NESTING_MAX + 1, line)?;
+                    check_depth(DATA_NESTING_MAX + 1, line)?;
                 }
                 Err(format!("is not YAML: line {line}: {}", error.info()))
             }
@@ -117,23 +117,23 @@ impl<'a> YamlComposer<'a> {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).copied();
                 let target = target.ok_or_else(|| no_anchor(line))?;
-                (self.place(0, line), NodeContent::Alias(target))
+                (self.allocate_node(0, line), NodeContent::Alias(target))
             }
             Event::Scalar(text, style, anchor, tag) => {
                 let plain = style == ScalarStyle::Plain;
-                let tag = tag.as_deref().map(full);
+                let tag = tag.as_deref().map(full_tag);
                 let scalar = YamlScalar::new(text.into_owned(), tag, plain);
-                let id = self.place(anchor, line);
+                let id = self.allocate_node(anchor, line);
                 let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
                 self.last_block = block.then_some(id);
                 (id, NodeContent::Scalar(scalar))
             }
             Event::SequenceStart(anchor, _) => {
-                let id = self.place(anchor, line);
+                let id = self.allocate_node(anchor, line);
                 (id, NodeContent::Sequence(self.sequence(depth + 1, line)?))
             }
             Event::MappingStart(anchor, _) => {
-                let id = self.place(anchor, line);
+                let id = self.allocate_node(anchor, line);
                 (id, NodeContent::Mapping(self.mapping(depth + 1, line)?))
             }
             _ => return Err(format!("is not YAML: line {line}: expected a value")),
@@ -143,7 +143,7 @@ impl<'a> YamlComposer<'a> {
     }
 
     /// Allocates a node before its content is parsed, so that nested aliases can resolve to it.
-    fn place(&mut self, anchor: usize, line: usize) -> NodeId {
+    fn allocate_node(&mut self, anchor: usize, line: usize) -> NodeId {
         let id = self.nodes.len();
         self.last_block = None;
         self.nodes.push(YamlNode {
@@ -158,7 +158,7 @@ impl<'a> YamlComposer<'a> {
     }
 
     fn sequence(&mut self, depth: usize, line: usize) -> Result<Vec<NodeId>, String> {
-        within(depth, line)?;
+        check_depth(depth, line)?;
         let mut elements = Vec::new();
         loop {
             let event = self.next()?;
@@ -170,7 +170,7 @@ impl<'a> YamlComposer<'a> {
     }
 
     fn mapping(&mut self, depth: usize, line: usize) -> Result<Vec<(NodeId, NodeId)>, String> {
-        within(depth, line)?;
+        check_depth(depth, line)?;
         let mut pairs = Vec::new();
         loop {
             let event = self.next()?;
@@ -188,11 +188,11 @@ fn no_anchor(line: usize) -> String {
     format!("is not YAML: line {line}: unknown anchor")
 }
 
-fn full(tag: &Tag) -> String {
+fn full_tag(tag: &Tag) -> String {
     format!("{}{}", tag.handle, tag.suffix)
 }
 
-fn within(depth: usize, line: usize) -> Result<(), String> {
+fn check_depth(depth: usize, line: usize) -> Result<(), String> {
     if depth > DATA_NESTING_MAX {
         Err(format!(
             "cannot be decoded as YAML: line {line}: nested too deeply (limit: nesting, \
@@ -248,8 +248,8 @@ impl YamlNode {
     }
 
     /// Formats an error with the node's line number.
-    pub(super) fn error(&self, what: &str) -> String {
-        format!("cannot be decoded as YAML: line {}: {what}", self.line)
+    pub(super) fn error(&self, problem: &str) -> String {
+        format!("cannot be decoded as YAML: line {}: {problem}", self.line)
     }
 }
 

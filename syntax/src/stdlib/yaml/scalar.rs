@@ -13,11 +13,11 @@ pub(super) fn resolve(scalar: &YamlScalar) -> Result<Value, String> {
     let text = scalar.text.as_str();
     let found = match scalar.tag.as_deref() {
         None if !scalar.plain => return Ok(text.into()),
-        None => return Ok(untagged(text, true).1),
+        None => return Ok(resolve_untagged(text, true).1),
         Some("!!str") => return Ok(text.into()),
-        Some("!!binary") => return binary(text),
-        Some("!!timestamp") => untagged(text, true),
-        Some("!!bool" | "!!int" | "!!float" | "!!null") => untagged(text, false),
+        Some("!!binary") => return decode_binary(text),
+        Some("!!timestamp") => resolve_untagged(text, true),
+        Some("!!bool" | "!!int" | "!!float" | "!!null") => resolve_untagged(text, false),
         // A custom tag.
         Some(_) => return Ok(text.into()),
     };
@@ -30,7 +30,7 @@ pub(super) fn resolve(scalar: &YamlScalar) -> Result<Value, String> {
 }
 
 /// Resolves the tag and value of a plain, untagged scalar.
-fn untagged(text: &str, times: bool) -> (&'static str, Value) {
+fn resolve_untagged(text: &str, times: bool) -> (&'static str, Value) {
     match text {
         "true" | "True" | "TRUE" => return ("!!bool", true.into()),
         "false" | "False" | "FALSE" => return ("!!bool", false.into()),
@@ -43,14 +43,14 @@ fn untagged(text: &str, times: bool) -> (&'static str, Value) {
         _ => {}
     }
     let number = match text.as_bytes().first() {
-        Some(b'.') => float(text).map(|float| ("!!float", float)),
+        Some(b'.') => parse_float(text).map(|float| ("!!float", float)),
         Some(b'+' | b'-' | b'0'..=b'9') => {
-            if let Some(time) = timestamp::normal(text).filter(|_| times) {
+            if let Some(time) = timestamp::normalize(text).filter(|_| times) {
                 return ("!!timestamp", time.into());
             }
             let plain = text.replace('_', "");
-            let int = whole(&plain).map(|int| ("!!int", int));
-            int.or_else(|| float(&plain).map(|float| ("!!float", float)))
+            let int = parse_integer(&plain).map(|int| ("!!int", int));
+            int.or_else(|| parse_float(&plain).map(|float| ("!!float", float)))
         }
         _ => None,
     };
@@ -61,7 +61,7 @@ fn untagged(text: &str, times: bool) -> (&'static str, Value) {
 }
 
 /// Parses an integer in any base that Go supports. A leading zero means octal.
-fn whole(text: &str) -> Option<Number> {
+fn parse_integer(text: &str) -> Option<Number> {
     let (sign, magnitude) = match text.as_bytes().first()? {
         b'-' => ("-", &text[1..]),
         b'+' => ("+", &text[1..]),
@@ -75,6 +75,7 @@ fn whole(text: &str) -> Option<Number> {
         _ if magnitude.len() > 1 && magnitude.starts_with('0') => (&magnitude[1..], 8),
         _ => (magnitude, 10),
     };
+
     // `from_str_radix` would accept a second sign.
     if !digits.starts_with(|ch: char| ch.is_ascii_alphanumeric()) {
         return None;
@@ -91,13 +92,13 @@ fn whole(text: &str) -> Option<Number> {
 }
 
 /// Parses a float. Returns `None` on overflow.
-fn float(text: &str) -> Option<Number> {
+fn parse_float(text: &str) -> Option<Number> {
     let plain = |ch: char| ch.is_ascii_digit() || matches!(ch, '.' | 'e' | 'E' | '+' | '-');
     let value = text.parse::<f64>().ok()?;
     (text.chars().all(plain) && value.is_finite()).then_some(Number::Float(value))
 }
 
-fn binary(text: &str) -> Result<Value, String> {
+fn decode_binary(text: &str) -> Result<Value, String> {
     let text = text.replace(['\n', '\r'], "");
     let bytes = BASE64
         .decode(text)

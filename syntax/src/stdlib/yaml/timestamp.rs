@@ -6,32 +6,36 @@ struct TimestampReader<'a> {
 }
 
 /// Returns the timestamp in RFC 3339 format, or `None` if it is not a valid date.
-pub(super) fn normal(text: &str) -> Option<String> {
+pub(super) fn normalize(text: &str) -> Option<String> {
     let mut reader = TimestampReader { rest: text };
     let year = reader.number(4, 4)?;
     reader.eat('-')?;
     let month = reader.number(1, 2)?;
     reader.eat('-')?;
     let day = reader.number(1, 2)?;
-    if !(1..=12).contains(&month) || !(1..=days(year, month)).contains(&day) {
+    if !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
         return None;
     }
+
     let date = format!("{year:04}-{month:02}-{day:02}");
     if reader.rest.is_empty() {
         return Some(format!("{date}T00:00:00Z"));
     }
+
     let spaced = reader.eat(' ').is_some();
     if spaced {
         reader.rest = reader.rest.trim_start_matches(' ');
     } else {
         reader.eat('T').or_else(|| reader.eat('t'))?;
     }
+
     let hour = reader.number(1, 2).filter(|hour| *hour < 24)?;
     reader.eat(':')?;
     let minute = reader.number(1, 2).filter(|minute| *minute < 60)?;
     reader.eat(':')?;
     let second = reader.number(1, 2).filter(|second| *second < 60)?;
     let fraction = reader.fraction();
+
     let zone = if spaced {
         "Z".to_owned()
     } else {
@@ -41,7 +45,7 @@ pub(super) fn normal(text: &str) -> Option<String> {
     reader.rest.is_empty().then_some(time)
 }
 
-fn days(year: u32, month: u32) -> u32 {
+fn days_in_month(year: u32, month: u32) -> u32 {
     let leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
     match month {
         2 if leap => 29,
@@ -102,7 +106,7 @@ impl TimestampReader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::normal;
+    use super::normalize;
 
     #[test]
     fn timestamps_are_normalised() {
@@ -133,7 +137,7 @@ mod tests {
             ("2001-é", None),
         ];
         for (text, expected) in table {
-            assert_eq!(normal(text).as_deref(), expected, "{text}");
+            assert_eq!(normalize(text).as_deref(), expected, "{text}");
         }
     }
 }
