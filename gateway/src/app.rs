@@ -84,11 +84,13 @@ impl App {
         services
             .metrics()
             .collect(Box::new(process::ProcessCollector::new()));
-        let (ready, stopped) = (AtomicBool::new(false), tokio::sync::Mutex::default());
+
+        let ready = AtomicBool::new(false);
+        let stopped = tokio::sync::Mutex::default();
         let remote = Arc::new(engine.sibling(REMOTE));
         services
             .remote_graph()
-            .run_by(remote_config_loader(remote.clone()));
+            .set_loader(remote_config_loader(remote.clone()));
         let inbox = HandoffInbox::new(&services);
         Self {
             engine,
@@ -119,7 +121,7 @@ impl App {
         self.engine = engine.draining_for(drain).with_stall_timeout(stall);
         self.remote = Arc::new(self.engine.sibling(REMOTE));
         let run = remote_config_loader(self.remote.clone());
-        self.services.remote_graph().run_by(run);
+        self.services.remote_graph().set_loader(run);
         self
     }
 
@@ -176,8 +178,8 @@ impl App {
         {
             return Err(NotReadyError::Superseded);
         }
-        if let Some(why) = self.services.cluster().gossip_fault() {
-            return Err(NotReadyError::NoGossip(why));
+        if let Some(fault) = self.services.cluster().gossip_fault() {
+            return Err(NotReadyError::NoGossip(fault));
         }
         if let Some(reason) = self.services.cluster().withdrawal() {
             return Err(NotReadyError::Withdrawn(reason));
@@ -234,6 +236,7 @@ impl App {
         if *stopped {
             return Err(LoadError::Stopping);
         }
+
         // Fetching modules can take minutes, and nothing changes until it is done, so it can be
         // cancelled.
         let result = self
@@ -246,15 +249,17 @@ impl App {
             Err(error) => self.loads.failed(error),
         }
         drop(stopped);
-        let tier = self.services.cluster();
-        tier.set_configuration(&result?).await;
+
+        let cluster = self.services.cluster();
+        cluster.set_configuration(&result?).await;
         // Without the lock, so that shutdown does not wait for this.
         self.engine.settle().await;
         self.services.admin_auth().configured();
         self.services.logs().lines().configured();
+
         let stopped = self.stopped.lock().await;
         if !*stopped {
-            tier.activate().await;
+            cluster.activate().await;
         }
         self.ready.store(!*stopped, Ordering::Relaxed);
         Ok(())
@@ -272,7 +277,7 @@ impl App {
                 tracing::error!("{error}");
             }
             Err(LoadError::Wrong(diagnostics)) => {
-                for line in lines(diagnostics) {
+                for line in diagnostic_lines(diagnostics) {
                     tracing::error!("{line}");
                 }
             }
@@ -292,7 +297,7 @@ impl App {
         })?;
         log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
-        Ok(hash(&files))
+        Ok(hash_files(&files))
     }
 
     /// Logs how much data is still queued, and where. Call it after [`App::drain`].
@@ -369,8 +374,8 @@ fn is_remote(id: &str) -> bool {
     id.split_once('/').is_some_and(|(first, _)| first == REMOTE)
 }
 
-fn log_reload(loaded: &ReloadSummary, what: &str) {
-    for line in lines(&source_map::relocate(&loaded.warnings)) {
+fn log_reload(loaded: &ReloadSummary, message: &str) {
+    for line in diagnostic_lines(&source_map::relocate(&loaded.warnings)) {
         tracing::warn!("{line}");
     }
     tracing::info!(
@@ -378,15 +383,16 @@ fn log_reload(loaded: &ReloadSummary, what: &str) {
         replaced = loaded.replaced.len(),
         stopped = loaded.stopped.len(),
         kept = loaded.kept,
-        "{what}"
+        "{message}"
     );
 }
 
 /// Formats each diagnostic as one line.
-fn lines(diagnostics: &Diagnostics) -> impl Iterator<Item = String> {
+fn diagnostic_lines(diagnostics: &Diagnostics) -> impl Iterator<Item = String> {
     diagnostics.iter().map(|diagnostic| {
         let at = diagnostic.file.position(diagnostic.span.start);
-        let (file, message) = (diagnostic.file.name(), &diagnostic.message);
+        let file = diagnostic.file.name();
+        let message = &diagnostic.message;
         format!("{file}:{}:{}: {message}", at.line, at.column)
     })
 }
@@ -395,8 +401,8 @@ fn lines(diagnostics: &Diagnostics) -> impl Iterator<Item = String> {
 const MISTAKES_MAX: usize = 20;
 
 /// Formats the diagnostics as one line for the remote configuration server.
-fn mistakes(diagnostics: &Diagnostics) -> String {
-    let mut all = lines(diagnostics);
+fn summarize_diagnostics(diagnostics: &Diagnostics) -> String {
+    let mut all = diagnostic_lines(diagnostics);
     let mut text = all
         .by_ref()
         .take(MISTAKES_MAX)
@@ -413,7 +419,8 @@ fn mistakes(diagnostics: &Diagnostics) -> String {
 fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
     let follows = Arc::new(AtomicBool::new(false));
     Arc::new(move |text: String| {
-        let (engine, follows) = (engine.clone(), follows.clone());
+        let engine = engine.clone();
+        let follows = follows.clone();
         Box::pin(async move {
             if !follows.swap(true, Ordering::Relaxed) {
                 tokio::spawn(crate::graph::restart_on_panic(
@@ -422,6 +429,7 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
                     |engine| async move { engine.follow().await },
                 ));
             }
+
             let files = if text.is_empty() {
                 Vec::new()
             } else {
@@ -435,7 +443,7 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
                 Err(diagnostics) => {
                     let mut diagnostics = alloy::annotate(&files, diagnostics);
                     diagnostics.sort();
-                    Err(mistakes(&diagnostics).into())
+                    Err(summarize_diagnostics(&diagnostics).into())
                 }
             }
         })
@@ -465,8 +473,8 @@ impl fmt::Display for LoadError {
                     let named = registry::TABLE.iter().filter(|row| text.contains(row.name));
                     named.flat_map(|row| App::secrets(row.name)).collect()
                 };
-                let shown = crate::telemetry::redact::diagnostics(diagnostics, secrets);
-                formatter.write_str(shown.trim_end())
+                let redacted = crate::telemetry::redact::diagnostics(diagnostics, secrets);
+                formatter.write_str(redacted.trim_end())
             }
         }
     }
@@ -505,7 +513,7 @@ pub enum NotReadyError {
 }
 
 /// The SHA-256 of all files, in order.
-fn hash(files: &[SourceFile]) -> String {
+fn hash_files(files: &[SourceFile]) -> String {
     let mut sum = Sha256::new();
     for file in files {
         sum.update(source_map::identity(file));
@@ -557,7 +565,7 @@ impl ConfigLoadMetrics {
 
     fn failed(&self, error: &LoadError) {
         let fault = match error {
-            LoadError::Wrong(diagnostics) => mistakes(diagnostics),
+            LoadError::Wrong(diagnostics) => summarize_diagnostics(diagnostics),
             other => other.to_string(),
         };
         *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
@@ -588,6 +596,7 @@ impl Collector for ConfigLoadMetrics {
             let labels = [("cluster_name", &self.cluster), ("sha256", hash)];
             ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)?;
         }
+
         let mut family = encoder.encode_descriptor(
             "corten_build_info",
             "Build information in labels; the value is always 1",
@@ -595,6 +604,7 @@ impl Collector for ConfigLoadMetrics {
             MetricType::Gauge,
         )?;
         ConstGauge::new(1_i64).encode(family.encode_family(&BUILD)?)?;
+
         let mut gauge = |name, help, value: f64| {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
@@ -625,9 +635,9 @@ mod tests {
 
     #[tokio::test]
     async fn load_is_refused_during_shutdown() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
         let text = "otelcol.exporter.debug \"d\" { }";
         let sources = move || Ok(vec![SourceFile::new("test.alloy", text)]);
         let app = App::new(services, Stability::Experimental, Box::new(sources));

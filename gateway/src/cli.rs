@@ -569,7 +569,7 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    fn read(flag: &str) -> Result<Cli, String> {
+    fn parse_flag(flag: &str) -> Result<Cli, String> {
         let arguments = ["corten", "run", flag].map(OsString::from);
         Cli::read(arguments).map_err(|error| error.to_string())
     }
@@ -577,7 +577,7 @@ mod tests {
     #[test]
     fn ignored_flags_are_accepted_with_a_warning() {
         let flag = "--cluster.discover-peers=provider=aws";
-        let warnings = read(flag).unwrap().warnings;
+        let warnings = parse_flag(flag).unwrap().warnings;
         assert!(
             warnings[0].contains("--cluster.join-addresses"),
             "{warnings:?}"
@@ -590,10 +590,10 @@ mod tests {
             "--disable-reporting",
             "--stability.level=experimental",
         ] {
-            assert!(read(flag).unwrap().warnings.is_empty());
+            assert!(parse_flag(flag).unwrap().warnings.is_empty());
         }
-        assert!(read("--config.format=yaml").is_err());
-        assert!(read("--nonsense").unwrap_err().contains("unexpected"));
+        assert!(parse_flag("--config.format=yaml").is_err());
+        assert!(parse_flag("--nonsense").unwrap_err().contains("unexpected"));
     }
 
     #[test]
@@ -604,14 +604,14 @@ mod tests {
             "--config.extra-args=-config.expand-env",
             "promtail.yaml",
         ];
-        let options = options(&[&["corten", "run"][..], &flags].concat());
+        let options = run_options(&[&["corten", "run"][..], &flags].concat());
         assert!(options.config.format.converted().is_some());
         assert!(options.config.bypass_conversion_errors);
         assert_eq!(options.config.extra_args, "-config.expand-env");
         assert_eq!(options.path, Some("promtail.yaml".into()));
     }
 
-    fn options(arguments: &[&str]) -> RunOptions {
+    fn run_options(arguments: &[&str]) -> RunOptions {
         let cli = Cli::read(arguments.iter().map(OsString::from)).unwrap();
         assert_eq!(cli.warnings, [""; 0]);
         match cli.command {
@@ -622,7 +622,7 @@ mod tests {
 
     #[test]
     fn accepts_flags_of_alloy_helm_chart() {
-        let found = options(&[
+        let found = run_options(&[
             "/bin/alloy",
             "run",
             "/etc/alloy/config.alloy",
@@ -652,11 +652,14 @@ mod tests {
             ("/usr/bin/alloy", "data-alloy/"),
             ("corten", "data-corten/"),
         ] {
-            assert_eq!(options(&[program, "run", "a"]).storage, Path::new(expected));
+            assert_eq!(
+                run_options(&[program, "run", "a"]).storage,
+                Path::new(expected)
+            );
         }
-        assert_eq!(options(&["corten", "run", "a"]).prefix, "");
+        assert_eq!(run_options(&["corten", "run", "a"]).prefix, "");
         for bad in ["/{x}", "a b", "/*"] {
-            assert!(read(&format!("--server.http.ui-path-prefix={bad}")).is_err());
+            assert!(parse_flag(&format!("--server.http.ui-path-prefix={bad}")).is_err());
         }
     }
 
@@ -685,7 +688,7 @@ mod tests {
     #[test]
     fn listen_address_accepts_alloy_formats() {
         for address in ["127.0.0.1:12345", ":12345", "localhost:12345", "[::1]:0"] {
-            let cli = read(&format!("--server.http.listen-addr={address}")).unwrap();
+            let cli = parse_flag(&format!("--server.http.listen-addr={address}")).unwrap();
             let Command::Run(options) = cli.command else {
                 panic!("expected the run command");
             };
@@ -693,7 +696,7 @@ mod tests {
         }
         for address in ["12345", "localhost", "localhost:http"] {
             assert!(
-                read(&format!("--server.http.listen-addr={address}")).is_err(),
+                parse_flag(&format!("--server.http.listen-addr={address}")).is_err(),
                 "{address}"
             );
         }

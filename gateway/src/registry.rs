@@ -80,15 +80,15 @@ mod tests {
             let names: Vec<&str> = family.iter().map(|row| row.name).collect();
             assert!(names.is_sorted(), "{names:?}");
         }
-        for (folder, prefix) in FOLDERS {
-            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        for (directory, prefix) in FOLDERS {
+            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
             let mut files = Vec::new();
-            walk(&folder, "", &mut files);
+            walk(&directory, "", &mut files);
             for file in files {
                 let has_row = TABLE
                     .iter()
                     .any(|row| row.name.trim_start_matches(prefix) == file);
-                assert!(has_row, "{file} in {} has no row", folder.display());
+                assert!(has_row, "{file} in {} has no row", directory.display());
             }
         }
         for row in TABLE.iter() {
@@ -109,8 +109,8 @@ mod tests {
     ];
 
     /// Collects the files that define a component.
-    fn walk(folder: &Path, prefix: &str, files: &mut Vec<String>) {
-        for entry in fs::read_dir(folder).unwrap() {
+    fn walk(directory: &Path, prefix: &str, files: &mut Vec<String>) {
+        for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
             if path.is_dir() {

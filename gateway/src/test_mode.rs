@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// The role of this kind of component in a test.
-pub(crate) fn part(name: &str) -> TestRole {
+pub(crate) fn component_role(name: &str) -> TestRole {
     REGISTRY
         .definition(name)
-        .map_or(TestRole::Stands, |definition| definition.part)
+        .map_or(TestRole::Mocked, |definition| definition.part)
 }
 
 /// Whether this kind of component can be tested in isolation with literal input.
 pub(crate) fn stands_alone(definition: &Definition) -> bool {
-    definition.part == TestRole::Runs && TelemetryFamily::of(definition).is_some()
+    definition.part == TestRole::Runs && TelemetryFamily::from_definition(definition).is_some()
 }
 
 /// Sinks for the output of a component that is tested in isolation.
@@ -57,12 +57,12 @@ pub(crate) enum TelemetryFamily {
 
 impl TelemetryFamily {
     /// The kind that a component receives or, if it receives nothing, the kind it forwards.
-    pub(crate) fn of(definition: &Definition) -> Option<Self> {
-        let takes = |handle: &str| {
+    pub(crate) fn from_definition(definition: &Definition) -> Option<Self> {
+        let accepts = |handle: &str| {
             let mut exports = (definition.exports)().fields.iter();
             exports.any(|field| field.type_name.contains(handle))
         };
-        let hands_on = |handle: &str| {
+        let forwards = |handle: &str| {
             let forward_to = (definition.arguments)().field("forward_to");
             forward_to.is_some_and(|field| field.type_name.contains(handle))
         };
@@ -72,8 +72,8 @@ impl TelemetryFamily {
             (Self::Prometheus, "MetricsReceiver"),
             (Self::Pyroscope, "ProfilesReceiver"),
         ];
-        let found = handles.iter().find(|(_, handle)| takes(handle));
-        let found = found.or_else(|| handles.iter().find(|(_, handle)| hands_on(handle)));
+        let found = handles.iter().find(|(_, handle)| accepts(handle));
+        let found = found.or_else(|| handles.iter().find(|(_, handle)| forwards(handle)));
         let has_output = || (definition.arguments)().field("output").is_some();
         match found {
             Some((family, _)) => Some(*family),
@@ -93,15 +93,15 @@ impl MockComponent {
     /// Creates a stub for the component with this ID.
     pub(crate) async fn new(engine: &Engine, id: &str) -> Self {
         let all = engine.argument(id, &["forward_to"]).await;
-        let mut ways = Vec::new();
+        let mut routes = Vec::new();
         for signal in Signal::ALL {
             let own = match &all {
                 Some(receivers) => Some(receivers.clone()),
                 None => engine.argument(id, &["output", signal.as_str()]).await,
             };
-            ways.push(Fanout::new(own.iter().flat_map(ports)));
+            routes.push(Fanout::new(own.iter().flat_map(receiver_ports)));
         }
-        Self { ways }
+        Self { ways: routes }
     }
 }
 
@@ -128,17 +128,29 @@ pub(crate) fn handle(type_name: &str, port: &Arc<ComponentPort>) -> Option<Value
 }
 
 /// The input ports behind a list of receiver handles.
-fn ports(handles: &Value) -> Vec<Arc<ComponentPort>> {
+fn receiver_ports(handles: &Value) -> Vec<Arc<ComponentPort>> {
     let port = |handle: &Value| {
         let Value::Capsule(handle) = handle else {
             return None;
         };
-        let consumer = handle.downcast_ref::<ConsumerHandle>().map(|it| &it.0);
-        let consumer = consumer.or_else(|| handle.downcast_ref::<LogsReceiver>().map(|it| &it.0));
-        let consumer =
-            consumer.or_else(|| handle.downcast_ref::<MetricsReceiver>().map(|it| &it.0));
-        let consumer =
-            consumer.or_else(|| handle.downcast_ref::<ProfilesReceiver>().map(|it| &it.0));
+        let consumer = handle
+            .downcast_ref::<ConsumerHandle>()
+            .map(|handle| &handle.0);
+        let consumer = consumer.or_else(|| {
+            handle
+                .downcast_ref::<LogsReceiver>()
+                .map(|handle| &handle.0)
+        });
+        let consumer = consumer.or_else(|| {
+            handle
+                .downcast_ref::<MetricsReceiver>()
+                .map(|handle| &handle.0)
+        });
+        let consumer = consumer.or_else(|| {
+            handle
+                .downcast_ref::<ProfilesReceiver>()
+                .map(|handle| &handle.0)
+        });
         consumer.cloned()
     };
     match handles {
@@ -166,7 +178,11 @@ mod tests {
             ("discovery.relabel", None),
         ] {
             let definition = REGISTRY.definition(name).unwrap();
-            assert_eq!(TelemetryFamily::of(definition), family, "{name}");
+            assert_eq!(
+                TelemetryFamily::from_definition(definition),
+                family,
+                "{name}"
+            );
         }
     }
 }

@@ -93,18 +93,18 @@ pub struct Ledger {
 #[derive(Debug, Default)]
 struct LedgerState {
     /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
-    tallies: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
+    counters: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
     /// The queues that are being removed, until their counts are in the persistent counters.
     retiring: Mutex<HashMap<String, wal::QueueStats>>,
     tenants: TenantLabels,
-    log: OnceLock<wal::Wal>,
+    wal: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
-    outlook: FillForecast<Option<QueueLabels>>,
+    forecast: FillForecast<Option<QueueLabels>>,
     history: LedgerHistory,
     incidents: Mutex<recent::IncidentLog>,
-    setbacks: RetryableFailures,
-    speeds: DeliveryRates,
-    halts: PauseStore,
+    failures: RetryableFailures,
+    rates: DeliveryRates,
+    pauses: PauseStore,
     shared_log: Arc<SharedLogSlot>,
 }
 
@@ -160,16 +160,16 @@ impl Ledger {
     }
 
     /// Stores the counts in this WAL, and exposes those that it already has.
-    pub fn follow(&self, log: wal::Wal) {
+    pub fn follow(&self, wal: wal::Wal) {
         // Otherwise every run could add the series of another 1,000 tenants.
-        for labels in log
+        for labels in wal
             .tallies()
             .iter()
-            .filter_map(|tally| labels_of(tally.name()))
+            .filter_map(|counter| labels_of(counter.name()))
         {
             self.tenant_label(&Tenant::new(&labels.tenant).unwrap_or_default());
         }
-        let _ = self.shared.log.set(log);
+        let _ = self.shared.wal.set(wal);
     }
 
     /// Counts items outside a commit. Does nothing without a WAL, as during validation.
@@ -181,10 +181,10 @@ impl Ledger {
         outcome: ItemOutcome,
         items: u64,
     ) {
-        if let Some(tally) = self.tally(component, signal, tenant, outcome)
+        if let Some(counter) = self.counter(component, signal, tenant, outcome)
             && items > 0
         {
-            tally.add(items);
+            counter.add(items);
         }
     }
 
@@ -204,7 +204,7 @@ impl Ledger {
     }
 
     /// The persistent counter of an outcome, to be changed as part of a commit.
-    pub fn tally(
+    pub fn counter(
         &self,
         component: &Arc<str>,
         signal: impl Into<Signal>,
@@ -218,23 +218,25 @@ impl Ledger {
             tenant,
             outcome,
         };
-        let tallies = &self.shared.tallies;
-        if let Some(tally) = tallies
+
+        let counters = &self.shared.counters;
+        if let Some(counter) = counters
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .get(&key)
         {
-            return Some(tally.clone());
+            return Some(counter.clone());
         }
-        let tally = self.shared.log.get()?.tally(&key.name()).ok()?;
-        let mut tallies = tallies.write().unwrap_or_else(PoisonError::into_inner);
-        Some(tallies.entry(key).or_insert(tally).clone())
+
+        let counter = self.shared.wal.get()?.tally(&key.name()).ok()?;
+        let mut counters = counters.write().unwrap_or_else(PoisonError::into_inner);
+        Some(counters.entry(key).or_insert(counter).clone())
     }
 
     /// Removes a queue unless it has pending data or a reader, and keeps its counts, so that the
     /// destination's counters do not reset. Returns whether the queue was removed.
     pub async fn retire_queue(&self, name: &str) -> bool {
-        let (Some(log), Some((component, key))) = (self.shared.log.get(), QueueKey::parse(name))
+        let (Some(wal), Some((component, key))) = (self.shared.wal.get(), QueueKey::parse(name))
         else {
             return false;
         };
@@ -243,7 +245,9 @@ impl Ledger {
             key.signal,
             self.tenant_label(&key.tenant)
         );
-        let (shared, wal, name) = (self.shared.clone(), log.clone(), name.to_owned());
+        let shared = self.shared.clone();
+        let wal = wal.clone();
+        let name = name.to_owned();
         let retire = move || {
             let before = wal.find_queue(&name)?.stats().ok()?;
             shared.retiring().insert(name.clone(), before);
@@ -252,7 +256,8 @@ impl Ledger {
             let mut retiring = shared.retiring();
             retiring.remove(&name);
             let stats = removed.ok()??;
-            for (outcome, reason, items) in outcomes(&stats).filter(|(.., items)| *items > 0) {
+            for (outcome, reason, items) in outcome_counts(&stats).filter(|(.., items)| *items > 0)
+            {
                 if let Ok(counter) = wal.tally(&format!("{prefix}/{outcome}/{reason}")) {
                     counter.add(items);
                 }
@@ -261,7 +266,7 @@ impl Ledger {
 
             // These are the only counts of parked items, so a crash should not lose them. If the
             // write fails, the next commit includes them.
-            if crate::batch::QueueLocation::of(&name).is_parked() {
+            if crate::batch::QueueLocation::from_queue_name(&name).is_parked() {
                 let _ = wal.sync_progress();
             }
             Some(())
@@ -272,12 +277,12 @@ impl Ledger {
     /// The value of the `tenant` label in any metric: the tenant's name for the first 1,000 tenants,
     /// and `(other)` for the rest.
     pub fn tenant_label(&self, tenant: &Tenant) -> Tenant {
-        self.shared.tenants.of(tenant)
+        self.shared.tenants.label_for(tenant)
     }
 }
 
 /// A queue's counts, each with the values of the labels `outcome` and `reason`.
-fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str, u64)> {
+fn outcome_counts(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str, u64)> {
     let totals = [
         ("accepted", "", stats.accepted),
         ("delivered", "", stats.delivered),
@@ -297,8 +302,11 @@ fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str
 /// Parses the name of a persistent counter.
 fn labels_of(name: &str) -> Option<LedgerLabels> {
     let mut parts = name.rsplitn(5, '/');
-    let (reason, outcome, tenant) = (parts.next()?, parts.next()?, parts.next()?);
-    let (signal, component) = (parts.next()?.parse::<Signal>().ok()?, parts.next()?);
+    let reason = parts.next()?;
+    let outcome = parts.next()?;
+    let tenant = parts.next()?;
+    let signal = parts.next()?.parse::<Signal>().ok()?;
+    let component = parts.next()?;
     Some(LedgerLabels {
         component: component.to_owned(),
         signal: signal.as_str(),
@@ -318,19 +326,20 @@ impl LedgerState {
     /// counters and queue counts, which are added up.
     fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<LedgerLabels, u64> {
         let mut rows = BTreeMap::new();
-        for tally in self.log.get().map(wal::Wal::tallies).unwrap_or_default() {
-            if let Some(labels) = labels_of(tally.name()) {
-                *rows.entry(labels).or_default() += tally.get();
+        for counter in self.wal.get().map(wal::Wal::tallies).unwrap_or_default() {
+            if let Some(labels) = labels_of(counter.name()) {
+                *rows.entry(labels).or_default() += counter.get();
             }
         }
         for (labels, stats) in queues {
-            for (outcome, reason, items) in outcomes(stats) {
+            for (outcome, reason, items) in outcome_counts(stats) {
                 let QueueLabels {
                     component,
                     signal,
                     tenant,
                 } = labels.clone();
-                let (outcome, reason) = (outcome.to_owned(), reason.to_owned());
+                let outcome = outcome.to_owned();
+                let reason = reason.to_owned();
                 let labels = LedgerLabels {
                     component,
                     signal,
@@ -359,7 +368,7 @@ impl LedgerState {
         add_unread: fn(UnreadData, &mut wal::QueueStats),
     ) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
-        let open = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
+        let open = self.wal.get().into_iter().flat_map(wal::Wal::iter_queues);
         let open = open.filter(|stats| !retiring.contains_key(&stats.name));
         for mut stats in open.chain(retiring.values().cloned()) {
             if let Some(unread) = self.shared_log.unread(&stats.name) {
@@ -367,11 +376,12 @@ impl LedgerState {
                 // Size limits do not apply to the backlog in a shared log.
                 stats.limits = wal::QueueLimits::default();
             }
+
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
             let tenant = match stats.records {
-                0 => self.tenants.of(&key.tenant),
+                0 => self.tenants.label_for(&key.tenant),
                 _ => key.tenant,
             };
             let labels = QueueLabels {
@@ -398,7 +408,7 @@ impl LedgerState {
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
         for ((mut labels, stats), seconds) in queues.into_iter().zip(survival) {
             let tenant = Tenant::new(&labels.tenant).unwrap_or_default();
-            labels.tenant = self.tenants.of(&tenant).to_string();
+            labels.tenant = self.tenants.label_for(&tenant).to_string();
             let entry = series.entry(labels).and_modify(|(sum, shortest)| {
                 sum.add(&stats);
                 *shortest = shortest.min(seconds);
@@ -418,6 +428,7 @@ impl Collector for Ledger {
         let (queues, survival) = self.shared.queue_series(&retiring);
         let rows = self.shared.rows(&queues);
         drop(retiring);
+
         let mut items = encoder.encode_descriptor(
             "corten_ledger_items",
             "Number of items by outcome. For a destination, accepted = delivered + dropped + \
@@ -428,6 +439,7 @@ impl Collector for Ledger {
         for (labels, count) in rows {
             ConstCounter::new(count).encode(items.encode_family(&labels)?)?;
         }
+
         let mut replayed = encoder.encode_descriptor(
             "corten_redelivered_items",
             "Number of items that were in flight when the previous process ended and were sent \
@@ -438,6 +450,7 @@ impl Collector for Ledger {
         for (labels, stats) in &queues {
             ConstCounter::new(stats.replayed).encode(replayed.encode_family(labels)?)?;
         }
+
         let mut gauge = |name, help, value: &dyn Fn(&wal::QueueStats) -> f64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (labels, stats) in &queues {
@@ -464,7 +477,8 @@ impl Collector for Ledger {
                 })
             },
         )?;
-        let halted = self.halted();
+
+        let paused = self.paused_queues();
         let mut family = encoder.encode_descriptor(
             "corten_queue_paused",
             "Whether an operator has paused delivery to the destination",
@@ -472,9 +486,10 @@ impl Collector for Ledger {
             MetricType::Gauge,
         )?;
         for labels in queues.keys() {
-            let is_halted = i64::from(halted.halt(&labels.component).is_some());
-            ConstGauge::new(is_halted).encode(family.encode_family(labels)?)?;
+            let is_paused = i64::from(paused.find_pause(&labels.component).is_some());
+            ConstGauge::new(is_paused).encode(family.encode_family(labels)?)?;
         }
+
         LedgerState::encode_survival(&queues, survival, &mut encoder)?;
         self.shared.encode_parked(&mut encoder)?;
         self.shared.encode_dead_letters(&mut encoder)
@@ -485,24 +500,37 @@ impl LedgerState {
     /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
     /// growing.
     fn survival(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
-        let Some((owed, room)) = self.log.get().map(wal::Wal::room) else {
+        let Some((pending, free)) = self.wal.get().map(wal::Wal::room) else {
             return Vec::new();
         };
-        let owed = owed as f64;
-        let [growth, ..] = self.outlook.observe(&None, [owed, 0.0, 0.0, 0.0]);
-        let room = room.map(|room| owed + room as f64);
-        let log = room.map_or(f64::INFINITY, |room| forecast::seconds(owed, growth, room));
-        let is_there =
-            |queue: &Option<_>| queue.as_ref().is_none_or(|key| queues.contains_key(key));
-        self.outlook.retain(is_there);
+
+        let pending = pending as f64;
+        let [growth, ..] = self.forecast.observe(&None, [pending, 0.0, 0.0, 0.0]);
+        let free = free.map(|free| pending + free as f64);
+        let wal_time_to_full = free.map_or(f64::INFINITY, |free| {
+            forecast::seconds_until_full(pending, growth, free)
+        });
+
+        let exists = |queue: &Option<_>| queue.as_ref().is_none_or(|key| queues.contains_key(key));
+        self.forecast.retain(exists);
         let survives = |(labels, stats): (&QueueLabels, &wal::QueueStats)| {
-            let amounts = forecast::amounts(stats);
-            let growth = self.outlook.observe(&Some(labels.clone()), amounts);
-            let own = forecast::bounds(&stats.limits).into_iter().enumerate();
+            let amounts = forecast::pending_amounts(stats);
+            let growth = self.forecast.observe(&Some(labels.clone()), amounts);
+            let own = forecast::limit_amounts(&stats.limits)
+                .into_iter()
+                .enumerate();
             let own = own.filter_map(|(unit, bound)| {
-                Some(forecast::seconds(amounts[unit], growth[unit], bound?))
+                Some(forecast::seconds_until_full(
+                    amounts[unit],
+                    growth[unit],
+                    bound?,
+                ))
             });
-            let shared = if growth[0] > 0.0 { log } else { f64::INFINITY };
+            let shared = if growth[0] > 0.0 {
+                wal_time_to_full
+            } else {
+                f64::INFINITY
+            };
             own.fold(shared, f64::min)
         };
         queues.iter().map(survives).collect()
@@ -528,13 +556,14 @@ impl LedgerState {
 
     /// Exposes the dead letter metrics.
     fn encode_dead_letters(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let queues = self.log.get().into_iter().flat_map(wal::Wal::iter_queues);
+        let queues = self.wal.get().into_iter().flat_map(wal::Wal::iter_queues);
         let mut letters: BTreeMap<String, Vec<wal::QueueStats>> = BTreeMap::new();
         for stats in queues {
             if let Some(component) = dead_letters_of(&stats.name) {
                 letters.entry(component.to_owned()).or_default().push(stats);
             }
         }
+
         let mut family = |name, help, kind, value: &dyn Fn(&wal::QueueStats) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, kind)?;
             for (component, queues) in &letters {
@@ -548,6 +577,7 @@ impl LedgerState {
             }
             fmt::Result::Ok(())
         };
+
         family(
             "corten_dead_letter_items",
             "Number of items that a backend rejected permanently and that are kept as dead \
@@ -586,16 +616,17 @@ mod tests {
         *,
     };
 
-    fn ledger(folder: &tempfile::TempDir) -> Ledger {
+    fn open_ledger(directory: &tempfile::TempDir) -> Ledger {
         let ledger = Ledger::default();
-        ledger.follow(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+        ledger.follow(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
         ledger
     }
 
     #[test]
     fn tenants_beyond_the_limit_are_counted_together() {
-        let folder = tempfile::tempdir().unwrap();
-        let (ledger, component) = (ledger(&folder), Arc::from("otelcol.receiver.otlp.x"));
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = open_ledger(&directory);
+        let component = Arc::from("otelcol.receiver.otlp.x");
         for number in 0..TENANTS_MAX + 5 {
             let tenant = Tenant::new(&format!("t{number}")).unwrap();
             ledger.count(&component, Signal::Logs, &tenant, ItemOutcome::Accepted, 2);
@@ -611,10 +642,11 @@ mod tests {
 
     #[test]
     fn counts_survive_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let (component, tenant) = (Arc::from("module.x/a.b.c"), Tenant::new("t").unwrap());
-        for life in 1..=3 {
-            let ledger = ledger(&folder);
+        let directory = tempfile::tempdir().unwrap();
+        let component = Arc::from("module.x/a.b.c");
+        let tenant = Tenant::new("t").unwrap();
+        for run in 1..=3 {
+            let ledger = open_ledger(&directory);
             ledger.count(
                 &component,
                 Signal::Traces,
@@ -624,7 +656,7 @@ mod tests {
             );
             let rows = ledger.shared.rows(&BTreeMap::new());
             let (labels, count) = rows.first_key_value().unwrap();
-            assert_eq!((rows.len(), *count), (1, 5 * life));
+            assert_eq!((rows.len(), *count), (1, 5 * run));
             assert_eq!(
                 (&*labels.component, labels.signal),
                 ("module.x/a.b.c", "traces")
@@ -633,28 +665,29 @@ mod tests {
                 (&*labels.tenant, &*labels.outcome, &*labels.reason),
                 ("t", "refused", "memory")
             );
-            ledger.shared.log.get().unwrap().clone().close();
+            ledger.shared.wal.get().unwrap().clone().close();
         }
     }
 
     /// Parses the value of a series from the text exposition.
-    fn value(text: &str, row: &str) -> Option<f64> {
+    fn series_value(text: &str, row: &str) -> Option<f64> {
         let line = text.lines().find(|line| line.starts_with(row))?;
         line.rsplit(' ').next()?.parse().ok()
     }
 
     #[tokio::test(start_paused = true)]
     async fn time_to_full_follows_the_queue_limit() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let metrics = MetricsRegistry::default();
-        Ledger::new(&metrics).follow(log.clone());
+        Ledger::new(&metrics).follow(wal.clone());
         let limits = wal::QueueLimits {
             items: Some(100),
             ..wal::QueueLimits::default()
         };
-        let queue = log.queue("a.b.c/logs/t", limits).unwrap();
-        let second = log.queue("second-queue/a.b.c/logs/t", limits).unwrap();
+        let queue = wal.queue("a.b.c/logs/t", limits).unwrap();
+        let second = wal.queue("second-queue/a.b.c/logs/t", limits).unwrap();
+
         let record = wal::Record {
             payload: "x".into(),
             attributes: "".into(),
@@ -666,25 +699,31 @@ mod tests {
             record: record.clone(),
         };
         let row = "{component=\"a.b.c\",signal=\"logs\",tenant=\"t\"}";
-        let survives = || {
+        let time_to_full = || {
             let text = metrics.encode().unwrap();
-            value(&text, &format!("corten_queue_time_to_full_seconds{row}")).unwrap()
+            series_value(&text, &format!("corten_queue_time_to_full_seconds{row}")).unwrap()
         };
-        assert_eq!(survives(), f64::INFINITY);
+
+        assert_eq!(time_to_full(), f64::INFINITY);
         for (queue, seconds) in [(&queue, 90.0), (&second, 80.0)] {
             tokio::time::sleep(std::time::Duration::from_secs(10)).await;
-            log.commit(vec![append(queue)]).await.unwrap();
+            wal.commit(vec![append(queue)]).await.unwrap();
             // One item per second.
-            assert!((survives() - seconds).abs() < 0.01, "{}", survives());
+            assert!(
+                (time_to_full() - seconds).abs() < 0.01,
+                "{}",
+                time_to_full()
+            );
         }
+
         let text = metrics.encode().unwrap();
         let items = format!("corten_queue_items{row}");
         assert_eq!(
-            value(&text, &items),
+            series_value(&text, &items),
             Some(20.0),
             "both queues are reported as one"
         );
         assert_eq!(text.matches(&items).count(), 1);
-        log.close();
+        wal.close();
     }
 }

@@ -48,8 +48,8 @@ pub struct Services {
 
 #[derive(Debug)]
 struct ServicesInner {
-    log: OnceLock<wal::Wal>,
-    tier: OnceLock<ClusterNode>,
+    wal: OnceLock<wal::Wal>,
+    cluster: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
     requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
@@ -57,8 +57,8 @@ struct ServicesInner {
     queue_memory: QueueMemory,
     state_budget: StateBudget,
     listeners: ListenerRegistry,
-    gate: AdminAuth,
-    beside: RemoteGraph,
+    admin_auth: AdminAuth,
+    remote_graph: RemoteGraph,
     ledger: Ledger,
     tenants: TenantRegistry,
     queues: QueueLockRegistry,
@@ -70,7 +70,7 @@ struct ServicesInner {
     /// The process's registry, even if `Services::metrics` is a discarded one.
     metrics: MetricsRegistry,
     logs: LogHandle,
-    trail: TraceTracker,
+    trace_tracker: TraceTracker,
 }
 
 /// Makes the dead letters of an earlier run yield to live data.
@@ -90,26 +90,28 @@ impl Services {
         let metrics = MetricsRegistry::default();
         metrics.collect(logs.lines().collector());
         metrics.collect(logs.spans().collector());
+
         let state_budget = StateBudget::default();
         let tenants = TenantRegistry::new(memory.limit());
         tenants.set_state_accounts(state_budget.clone());
         memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
         metrics.collect(Box::new(state_budget.clone()));
+
         let ledger = Ledger::new(&metrics);
         let shared = ServicesInner {
             queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
             tenants,
-            log: OnceLock::new(),
-            tier: OnceLock::new(),
+            wal: OnceLock::new(),
+            cluster: OnceLock::new(),
             storage: OnceLock::new(),
             requires_request_ids: OnceLock::new(),
             api_memory: MemoryBudget::new(memory.limit().max(API_MEMORY_MIN)),
             memory,
             listeners: ListenerRegistry::new(&metrics),
-            gate: AdminAuth::default(),
-            beside: RemoteGraph::default(),
+            admin_auth: AdminAuth::default(),
+            remote_graph: RemoteGraph::default(),
             shared_log: ledger.shared_log(),
             ledger,
             queues: QueueLockRegistry::default(),
@@ -119,7 +121,7 @@ impl Services {
             metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
             logs,
-            trail: TraceTracker::default(),
+            trace_tracker: TraceTracker::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -130,10 +132,10 @@ impl Services {
     /// The same services with a component's own metrics registry, which is removed with the
     /// component.
     #[must_use]
-    pub fn of(&self, component: &Arc<str>) -> Self {
+    pub fn for_component(&self, component: &Arc<str>) -> Self {
         Self {
             shared: self.shared.clone(),
-            metrics: self.metrics.of(component),
+            metrics: self.metrics.for_component(component),
         }
     }
 
@@ -157,11 +159,11 @@ impl Services {
     }
 
     /// Installs the WAL.
-    pub fn open(&self, log: wal::Wal) {
-        storage::register_metrics(&log, &self.metrics);
-        self.shared.ledger.follow(log.clone());
-        make_dead_letters_expendable(&log);
-        let already = self.shared.log.set(log).is_err();
+    pub fn open(&self, wal: wal::Wal) {
+        storage::register_metrics(&wal, &self.metrics);
+        self.shared.ledger.follow(wal.clone());
+        make_dead_letters_expendable(&wal);
+        let already = self.shared.wal.set(wal).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }
 
@@ -171,14 +173,14 @@ impl Services {
     /// Before [`Services::open`]. Components access the WAL only when they run.
     pub fn wal(&self) -> &wal::Wal {
         self.shared
-            .log
+            .wal
             .get()
             .expect("components run only after the WAL was opened")
     }
 
     /// The WAL, if it has been opened.
     pub fn opened_log(&self) -> Option<&wal::Wal> {
-        self.shared.log.get()
+        self.shared.wal.get()
     }
 
     /// Restricts deduplication to requests that have an ID.
@@ -188,27 +190,27 @@ impl Services {
 
     /// Whether requests are deduplicated by their content.
     pub fn remembers_requests(&self) -> bool {
-        let log = self.shared.log.get();
-        log.is_some_and(wal::Wal::remembers_requests)
+        let wal = self.shared.wal.get();
+        wal.is_some_and(wal::Wal::remembers_requests)
             && self.shared.requires_request_ids.get().is_none()
     }
 
     /// Installs the cluster node, before any component runs. Without it the node runs standalone.
-    pub fn join(&self, tier: ClusterNode) {
-        let already = self.shared.tier.set(tier).is_err();
+    pub fn join(&self, cluster: ClusterNode) {
+        let already = self.shared.cluster.set(cluster).is_err();
         debug_assert!(!already, "the cluster is joined once, before its first use");
     }
 
     /// This process's cluster node.
     pub fn cluster(&self) -> &ClusterNode {
-        self.shared.tier.get_or_init(ClusterNode::alone)
+        self.shared.cluster.get_or_init(ClusterNode::alone)
     }
 
     /// Sets the storage directory.
-    pub fn keep_in(&self, folder: PathBuf) {
-        self.shared.ledger.keep_halts_in(&folder);
-        self.shared.tenants.restore_usage(&folder);
-        let already = self.shared.storage.set(folder).is_err();
+    pub fn keep_in(&self, directory: PathBuf) {
+        self.shared.ledger.restore_pauses(&directory);
+        self.shared.tenants.restore_usage(&directory);
+        let already = self.shared.storage.set(directory).is_err();
         debug_assert!(!already, "the storage directory is set once");
     }
 
@@ -235,12 +237,12 @@ impl Services {
 
     /// The TLS and authentication settings of the admin server.
     pub fn admin_auth(&self) -> &AdminAuth {
-        &self.shared.gate
+        &self.shared.admin_auth
     }
 
     /// Runs the configuration that `remotecfg` fetches.
     pub fn remote_graph(&self) -> &RemoteGraph {
-        &self.shared.beside
+        &self.shared.remote_graph
     }
 
     /// The counts of accepted, refused, delivered and dropped items.
@@ -285,7 +287,7 @@ impl Services {
 
     /// Tracks which components recent traces passed through.
     pub fn trail(&self) -> &TraceTracker {
-        &self.shared.trail
+        &self.shared.trace_tracker
     }
 
     /// The process's own logs.

@@ -12,8 +12,8 @@ use prometheus_client::{
 use crate::telemetry::MetricsRegistry;
 
 /// Registers the metrics of a WAL.
-pub(crate) fn register_metrics(log: &wal::Wal, metrics: &MetricsRegistry) {
-    metrics.collect(Box::new(WalCollector(log.clone())));
+pub(crate) fn register_metrics(wal: &wal::Wal, metrics: &MetricsRegistry) {
+    metrics.collect(Box::new(WalCollector(wal.clone())));
 }
 
 #[derive(Debug)]
@@ -22,16 +22,16 @@ struct WalCollector(wal::Wal);
 impl Collector for WalCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let stats = self.0.stats();
-        memory(&mut encoder, &self.0, &stats)?;
-        gauges(&mut encoder, &stats)?;
-        counters(&mut encoder, &stats)?;
-        latency(&mut encoder, &stats.sync)
+        encode_memory(&mut encoder, &self.0, &stats)?;
+        encode_gauges(&mut encoder, &stats)?;
+        encode_counters(&mut encoder, &stats)?;
+        encode_latency(&mut encoder, &stats.sync)
     }
 }
 
-fn memory(
+fn encode_memory(
     encoder: &mut DescriptorEncoder<'_>,
-    log: &wal::Wal,
+    wal: &wal::Wal,
     stats: &wal::WalStats,
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(
@@ -52,16 +52,17 @@ fn memory(
         let row = family.encode_family(&labels)?;
         ConstGauge::new(bytes as f64).encode(row)?;
     }
+
     let limit = encoder.encode_descriptor(
         "corten_wal_memory_limit_bytes",
         "Approximate upper limit on the WAL's memory usage",
         None,
         MetricType::Gauge,
     )?;
-    ConstGauge::new(log.memory_bytes_max() as f64).encode(limit)
+    ConstGauge::new(wal.memory_bytes_max() as f64).encode(limit)
 }
 
-fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
+fn encode_gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
     for (name, help, value) in [
         (
             "corten_wal_disk_bytes",
@@ -85,7 +86,7 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Re
     Ok(())
 }
 
-fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
+fn encode_counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
     for (name, help, value) in [
         (
             "corten_wal_groups",
@@ -140,7 +141,7 @@ fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::
 }
 
 /// Exposes the group commit latency as a histogram.
-fn latency(encoder: &mut DescriptorEncoder<'_>, sync: &wal::Latency) -> fmt::Result {
+fn encode_latency(encoder: &mut DescriptorEncoder<'_>, sync: &wal::Latency) -> fmt::Result {
     let mut row = encoder.encode_descriptor(
         "corten_wal_sync_seconds",
         "Time to write and fsync a group commit",
@@ -170,10 +171,10 @@ mod tests {
 
     #[test]
     fn exposes_all_wal_metrics() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let metrics = MetricsRegistry::default();
-        register_metrics(&log, &metrics);
+        register_metrics(&wal, &metrics);
         let text = metrics.encode().unwrap();
         for row in [
             "corten_wal_memory_bytes{part=\"memtables\"} ",

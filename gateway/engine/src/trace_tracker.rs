@@ -38,7 +38,8 @@ pub type TraceId = [u8; 16];
 
 /// The trace ID of a span.
 pub fn trace_id(span: protos::Span<'_>) -> TraceId {
-    let (mut id, found) = (TraceId::default(), span.trace_id());
+    let mut id = TraceId::default();
+    let found = span.trace_id();
     let length = found.len().min(id.len());
     id[..length].copy_from_slice(&found[..length]);
     id
@@ -147,7 +148,7 @@ impl TraceTracker {
     /// Looks up a trace, and starts or extends tracking.
     pub async fn search(&self, trace: &TraceId) -> TraceHistory {
         self.turn_on();
-        let decisions = self.question(trace).await;
+        let decisions = self.query_samplers(trace).await;
         let shared = &self.shared;
         let memory = shared.memory();
         TraceHistory {
@@ -167,26 +168,26 @@ impl TraceTracker {
         receiver
     }
 
-    async fn question(&self, trace: &TraceId) -> Vec<(Arc<str>, Option<SamplingDecision>)> {
+    async fn query_samplers(&self, trace: &TraceId) -> Vec<(Arc<str>, Option<SamplingDecision>)> {
         let deciders = self.shared.deciders().clone();
-        let asked = deciders.into_iter().map(|(component, decider)| async move {
-            let (answer, answered) = oneshot::channel();
-            let question = SamplerQuery {
+        let queries = deciders.into_iter().map(|(component, decider)| async move {
+            let (reply, response) = oneshot::channel();
+            let query = SamplerQuery {
                 trace: *trace,
-                answer,
+                answer: reply,
             };
-            let answer = async {
-                decider.send(question).await.ok()?;
-                answered.await.ok()
+            let exchange = async {
+                decider.send(query).await.ok()?;
+                response.await.ok()
             };
-            match timeout(QUERY_TIMEOUT, answer).await {
+            match timeout(QUERY_TIMEOUT, exchange).await {
                 Ok(Some(decision)) => decision.map(|known| (component, Some(known))),
                 // The component has stopped.
                 Ok(None) => None,
                 Err(_) => Some((component, None)),
             }
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(queries).await.into_iter().flatten().collect()
     }
 
     fn turn_on(&self) {
@@ -220,7 +221,7 @@ impl TraceTracker {
     }
 
     /// Records whether a component accepted a batch.
-    pub(crate) fn took(
+    pub(crate) fn record_consumed(
         &self,
         component: &Arc<str>,
         watched: TrackedBatch,
@@ -269,7 +270,7 @@ impl TraceTracker {
     }
 
     fn pass(&self, component: &Arc<str>, watched: TrackedBatch, outcome: BatchOutcome) {
-        let passing = QueuedBatch {
+        let queued = QueuedBatch {
             event: BatchEvent {
                 component: component.clone(),
                 at: watched.at,
@@ -280,7 +281,7 @@ impl TraceTracker {
         };
         let to = self.shared.to.load();
         if let Some(to) = &*to
-            && to.try_send(passing).is_err()
+            && to.try_send(queued).is_err()
         {
             self.shared.missed.fetch_add(1, Ordering::Relaxed);
         }
@@ -301,13 +302,13 @@ impl TrackerState {
     }
 
     /// Records batches until tracking expires.
-    async fn record(self: Arc<Self>, mut passing: mpsc::Receiver<QueuedBatch>) {
+    async fn record(self: Arc<Self>, mut batches: mpsc::Receiver<QueuedBatch>) {
         loop {
             let until = self.until().unwrap_or_else(Instant::now);
-            if let Ok(Some(passing)) = timeout_at(until, passing.recv()).await {
+            if let Ok(Some(batches)) = timeout_at(until, batches.recv()).await {
                 let shared = self.clone();
                 // Decompressing and parsing a large batch would block the runtime for milliseconds.
-                let _ = tokio::task::spawn_blocking(move || shared.read(&passing)).await;
+                let _ = tokio::task::spawn_blocking(move || shared.read(&batches)).await;
             }
             let mut until = self.until();
             if until.is_none_or(|until| until <= Instant::now()) {
@@ -320,9 +321,9 @@ impl TrackerState {
         }
     }
 
-    fn read(&self, passing: &QueuedBatch) {
-        if let Some(spans) = memory::traces(&passing.batch) {
-            self.memory().add(&passing.event, spans);
+    fn read(&self, queued: &QueuedBatch) {
+        if let Some(spans) = memory::count_spans_by_trace(&queued.batch) {
+            self.memory().add(&queued.event, spans);
         }
     }
 }
@@ -341,7 +342,7 @@ mod tests {
     use crate::batch::{BatchContext, OtlpPayload};
 
     /// A batch with one span for each of these trace IDs.
-    fn batch(traces: &[u8]) -> Batch {
+    fn spans_batch(traces: &[u8]) -> Batch {
         let spans = traces.iter().map(|trace| {
             serde_json::json!({ "traceId": format!("{trace:02x}").repeat(16), "spanId": "0b".repeat(8), "name": "x" })
         });
@@ -361,25 +362,26 @@ mod tests {
 
     #[tokio::test]
     async fn tracking_starts_with_the_first_query() {
-        let (trail, component) = (TraceTracker::default(), Arc::from("a.b.c"));
-        assert!(trail.watch(&batch(&[1])).is_none());
-        assert!(trail.search(&[1; 16]).await.observations.is_empty());
+        let tracker = TraceTracker::default();
+        let component = Arc::from("a.b.c");
+        assert!(tracker.watch(&spans_batch(&[1])).is_none());
+        assert!(tracker.search(&[1; 16]).await.observations.is_empty());
         for traces in [&[1, 1, 2][..], &[3]] {
-            let watched = trail.watch(&batch(traces)).unwrap();
-            trail.record_forwarded(&component, &batch(&traces[..1]));
-            trail.took(&component, watched, None);
+            let watched = tracker.watch(&spans_batch(traces)).unwrap();
+            tracker.record_forwarded(&component, &spans_batch(&traces[..1]));
+            tracker.record_consumed(&component, watched, None);
         }
-        let watched = trail.watch(&batch(&[1])).unwrap();
+        let watched = tracker.watch(&spans_batch(&[1])).unwrap();
         let refusal = Refusal::unavailable("full", "no room");
-        trail.took(&Arc::from("d"), watched, Some(&refusal));
+        tracker.record_consumed(&Arc::from("d"), watched, Some(&refusal));
         let seen = loop {
-            let trace = trail.search(&[1; 16]).await;
+            let trace = tracker.search(&[1; 16]).await;
             if trace.observations.len() == 2 {
                 break trace.observations;
             }
             tokio::task::yield_now().await;
         };
-        let counts = |seen: &SpanObservation| (seen.taken, seen.handed_on, seen.refused);
+        let counts = |seen: &SpanObservation| (seen.taken, seen.forwarded, seen.refused);
         assert_eq!(
             (&*seen[0].component, counts(&seen[0])),
             ("a.b.c", (2, 1, 0))
@@ -390,30 +392,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tracking_expires_without_queries() {
-        let trail = TraceTracker::default();
-        trail.search(&[1; 16]).await;
-        assert!(trail.watch(&batch(&[1])).is_some());
+        let tracker = TraceTracker::default();
+        tracker.search(&[1; 16]).await;
+        assert!(tracker.watch(&spans_batch(&[1])).is_some());
         tokio::time::sleep(TRACKING_PERIOD + Duration::from_secs(1)).await;
-        assert!(trail.watch(&batch(&[1])).is_none());
-        trail.search(&[1; 16]).await;
-        assert!(trail.watch(&batch(&[1])).is_some());
+        assert!(tracker.watch(&spans_batch(&[1])).is_none());
+        tracker.search(&[1; 16]).await;
+        assert!(tracker.watch(&spans_batch(&[1])).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn samplers_are_queried() {
-        let trail = TraceTracker::default();
-        let mut knows = trail.decider(&Arc::from("knows"));
-        let _silent = trail.decider(&Arc::from("silent"));
-        drop(trail.decider(&Arc::from("gone")));
-        let kept = SamplingDecision::Kept("policy x".to_owned());
-        let answer = async {
-            let question = knows.recv().await.unwrap();
-            assert_eq!(question.trace, [7; 16]);
-            question.answer.send(Some(kept.clone())).unwrap();
+        let tracker = TraceTracker::default();
+        let mut knows = tracker.decider(&Arc::from("knows"));
+        let _silent = tracker.decider(&Arc::from("silent"));
+        drop(tracker.decider(&Arc::from("gone")));
+        let decision = SamplingDecision::Kept("policy x".to_owned());
+        let respond = async {
+            let query = knows.recv().await.unwrap();
+            assert_eq!(query.trace, [7; 16]);
+            query.answer.send(Some(decision.clone())).unwrap();
         };
-        let (trace, ()) = tokio::join!(trail.search(&[7; 16]), answer);
+        let (trace, ()) = tokio::join!(tracker.search(&[7; 16]), respond);
         let expected: [(Arc<str>, Option<SamplingDecision>); 2] = [
-            ("knows".into(), Some(kept.clone())),
+            ("knows".into(), Some(decision.clone())),
             ("silent".into(), None),
         ];
         assert_eq!(trace.decisions, expected);

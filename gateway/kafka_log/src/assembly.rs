@@ -68,7 +68,7 @@ impl ChunkAssembler {
 mod tests {
     use super::*;
 
-    fn half(payload: u64, index: u32) -> ChunkId {
+    fn half_chunk(payload: u64, index: u32) -> ChunkId {
         ChunkId {
             payload,
             index,
@@ -79,16 +79,16 @@ mod tests {
     #[test]
     fn joins_interleaved_repeated_and_reordered_chunks() {
         let mut chunks = ChunkAssembler::default();
-        assert_eq!(chunks.add(half(1, 0), 10, "a".into()), None);
-        assert_eq!(chunks.add(half(2, 1), 11, "y".into()), None);
-        assert_eq!(chunks.add(half(1, 0), 12, "a".into()), None);
+        assert_eq!(chunks.add(half_chunk(1, 0), 10, "a".into()), None);
+        assert_eq!(chunks.add(half_chunk(2, 1), 11, "y".into()), None);
+        assert_eq!(chunks.add(half_chunk(1, 0), 12, "a".into()), None);
         assert_eq!(
-            chunks.add(half(1, 1), 13, "b".into()),
+            chunks.add(half_chunk(1, 1), 13, "b".into()),
             Some((10, "ab".into()))
         );
         assert_eq!(chunks.first_offset(), Some(11));
         assert_eq!(
-            chunks.add(half(2, 0), 14, "x".into()),
+            chunks.add(half_chunk(2, 0), 14, "x".into()),
             Some((11, "xy".into()))
         );
         assert_eq!(chunks.first_offset(), None);
@@ -96,8 +96,9 @@ mod tests {
 
     #[test]
     fn chunks_expire_only_when_the_rest_cannot_follow() {
-        let (mut chunks, before) = (ChunkAssembler::default(), Instant::now());
-        chunks.add(half(1, 0), 10, "a".into());
+        let mut chunks = ChunkAssembler::default();
+        let before = Instant::now();
+        chunks.add(half_chunk(1, 0), 10, "a".into());
         let later = Instant::now() + 3 * WRITE_TIMEOUT_MAX;
         for (fetched, position, end, expected) in [
             (before, 11, 11, Some(10)),

@@ -101,7 +101,7 @@ pub(crate) async fn find_pending(
 }
 
 /// Removes records that another node reads from Kafka. It is cancel safe.
-pub(crate) async fn remove(
+pub(crate) async fn remove_records(
     services: &Services,
     queue: &wal::Queue,
     mut positions: BTreeSet<wal::Position>,

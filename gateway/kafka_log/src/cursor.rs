@@ -25,7 +25,7 @@ const METADATA_QUEUES_MAX: usize = 118;
 pub(crate) struct QueueHash(pub(crate) u64);
 
 impl QueueHash {
-    pub(crate) fn of(key: &QueueKey) -> Self {
+    pub(crate) fn from_key(key: &QueueKey) -> Self {
         let seed = xxh64(key.signal.as_str().as_bytes(), 0);
         Self(xxh64(key.tenant.as_str().as_bytes(), seed))
     }
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     /// Reads the offsets `from..end` of a partition in which three queues alternate.
-    fn read(
+    fn read_offsets(
         cursor: &mut PartitionCursor,
         pass: ReadPass,
         from: i64,
@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn each_queue_gets_its_messages_once_and_in_order() {
         for seed in 0..200 {
-            let (mut cursor, mut copied) = (PartitionCursor::default(), Vec::<i64>::new());
+            let mut cursor = PartitionCursor::default();
+            let mut copied = Vec::<i64>::new();
             for step in 0..200_u8 {
                 let [action, full, length, back, ..] = xxh64(&[step], seed).to_le_bytes();
                 let earlier = (cursor.head - i64::from(back % 40)).max(0);
@@ -197,14 +198,14 @@ mod tests {
                     _ => (ReadPass::CatchUp(slowest), slowest),
                 };
                 let end = from + 1 + i64::from(length % 9);
-                copied.extend(read(&mut cursor, pass, from, end, full.into()));
+                copied.extend(read_offsets(&mut cursor, pass, from, end, full.into()));
                 assert_eq!(
                     PartitionCursor::restore(&cursor.commit(std::iter::empty())),
                     cursor
                 );
             }
             let head = cursor.head;
-            copied.extend(read(&mut cursor, ReadPass::CatchUp(0), 0, head, 0));
+            copied.extend(read_offsets(&mut cursor, ReadPass::CatchUp(0), 0, head, 0));
             assert!(cursor.deferred.is_empty());
             for queue in 0..3 {
                 let own = copied.iter().copied().filter(|offset| offset % 3 == queue);
@@ -248,8 +249,14 @@ mod tests {
     #[test]
     fn recreated_topic_is_read_from_its_start() {
         let mut cursor = PartitionCursor::default();
-        assert_eq!(read(&mut cursor, ReadPass::Head, 30, 33, 1), [31, 32]);
-        assert_eq!(read(&mut cursor, ReadPass::Head, 0, 3, 0), [0, 1, 2]);
+        assert_eq!(
+            read_offsets(&mut cursor, ReadPass::Head, 30, 33, 1),
+            [31, 32]
+        );
+        assert_eq!(
+            read_offsets(&mut cursor, ReadPass::Head, 0, 3, 0),
+            [0, 1, 2]
+        );
         let pending = [(QueueHash(1), 31), (QueueHash(1), 1)];
         assert_eq!(cursor.commit(pending.into_iter()).offset, 1);
     }

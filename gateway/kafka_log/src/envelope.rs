@@ -128,7 +128,9 @@ impl Envelope {
         if payload.len() <= capacity {
             return Some(vec![self.message(payload.clone(), partition)]);
         }
-        let (id, count) = (rand::random(), payload.len().div_ceil(capacity) as u32);
+
+        let id = rand::random();
+        let count = payload.len().div_ceil(capacity) as u32;
         let messages = (0..).zip(payload.chunks(capacity)).map(|(index, chunk)| {
             self.chunk = Some(ChunkId {
                 payload: id,
@@ -207,7 +209,7 @@ mod tests {
 
     const VERSION_1: &[u8] = b"\x01\x0a\x04loki\x12\x04logs\x1a\x01a\x20\x07\x2a\x01x";
 
-    fn read(header: &'static [u8]) -> Result<(QueueKey, Envelope), EnvelopeError> {
+    fn read_envelope(header: &'static [u8]) -> Result<(QueueKey, Envelope), EnvelopeError> {
         let message = ConsumedRecord {
             headers: vec![("corten".to_owned(), header.into())],
             ..ConsumedRecord::default()
@@ -217,7 +219,7 @@ mod tests {
 
     #[test]
     fn version_1_keeps_its_encoding() {
-        let (key, envelope) = read(VERSION_1).unwrap();
+        let (key, envelope) = read_envelope(VERSION_1).unwrap();
         let record = envelope.into_record("body".into(), 5000);
         assert_eq!((key.tenant.as_str(), record.items), ("a", 7));
         assert_eq!(record.accepted_at, UNIX_EPOCH + Duration::from_secs(5));
@@ -229,7 +231,7 @@ mod tests {
     #[test]
     fn version_2_keeps_its_encoding_and_the_time_of_acceptance() {
         let header = b"\x02\x0a\x04loki\x12\x04logs\x20\x07\x42\x06\x08\x03\x10\x01\x18\x09";
-        let (_, envelope) = read(header).unwrap();
+        let (_, envelope) = read_envelope(header).unwrap();
         assert_eq!(
             envelope.held.map(|held| (held.partition, held.level)),
             Some((3, 1))
@@ -241,10 +243,10 @@ mod tests {
 
     #[test]
     fn unreadable_messages_are_classified() {
-        assert_eq!(read(b""), Err(EnvelopeError::Invalid));
-        assert_eq!(read(b"\x01\xff"), Err(EnvelopeError::Invalid));
-        assert_eq!(read(b"\x03"), Err(EnvelopeError::Version(3)));
-        let other = read(b"\x01\x0a\x04otlp\x12\x04logs");
+        assert_eq!(read_envelope(b""), Err(EnvelopeError::Invalid));
+        assert_eq!(read_envelope(b"\x01\xff"), Err(EnvelopeError::Invalid));
+        assert_eq!(read_envelope(b"\x03"), Err(EnvelopeError::Version(3)));
+        let other = read_envelope(b"\x01\x0a\x04otlp\x12\x04logs");
         assert_eq!(other, Err(EnvelopeError::Family("otlp".to_owned())));
     }
 }

@@ -121,7 +121,7 @@ impl<'a> HeldReplica<'a> {
             .wal()
             .queue_names(|name| match self.kind {
                 HeldKind::Parked => {
-                    QueueLocation::of(name).is_parked()
+                    QueueLocation::from_queue_name(name).is_parked()
                         && QueueKey::parse(name).is_some_and(|(owner, _)| is_selected(owner))
                 }
                 HeldKind::DeadLetters => dead_letters_of(name).is_some_and(&is_selected),
@@ -229,7 +229,7 @@ impl<'a> HeldReplica<'a> {
                     .is_some_and(|stored| stored.is_complete && !is_owned(stored))
         });
         for (queue, positions) in released {
-            copies::remove(self.reader.log.ctx.services(), &queue, positions).await?;
+            copies::remove_records(self.reader.log.ctx.services(), &queue, positions).await?;
         }
         self.deleted.clear();
 
@@ -259,7 +259,7 @@ impl<'a> HeldReplica<'a> {
                 .is_some_and(|stored| stored.is_complete)
         });
         for (queue, positions) in released {
-            copies::remove(services, &queue, positions).await?;
+            copies::remove_records(services, &queue, positions).await?;
         }
         Ok(())
     }
@@ -470,7 +470,7 @@ fn encode_record(
     let mut envelope = Envelope::new(reader.family, &key, record);
     envelope.held = Some(HeldPlacement {
         partition,
-        level: QueueLocation::of(queue).level(),
+        level: QueueLocation::from_queue_name(queue).level(),
         accepted_at: unix_milliseconds(record.accepted_at),
     });
     let Some(mut messages) =

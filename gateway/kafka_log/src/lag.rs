@@ -14,7 +14,7 @@ use crate::{KafkaLog, lock, metrics};
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// Updates the lag metrics periodically. They keep their values while Kafka is unreachable.
-pub(crate) async fn watch(log: &KafkaLog) {
+pub(crate) async fn report_periodically(log: &KafkaLog) {
     let gauges = metrics::lag_gauges(&log.ctx);
     let mut exposed = BTreeSet::<Arc<str>>::new();
     loop {
@@ -26,14 +26,14 @@ pub(crate) async fn watch(log: &KafkaLog) {
         let current: BTreeSet<_> = metadata.topics.keys().cloned().collect();
         for deleted in exposed.difference(&current) {
             for gauge in &gauges {
-                gauge.remove(&metrics::labels(&log.ctx, deleted));
+                gauge.remove(&metrics::topic_labels(&log.ctx, deleted));
             }
         }
         exposed = current;
 
         let mut unread = BTreeSet::new();
         for (topic, partitions) in metadata.topics {
-            match measure(log, &topic, partitions.len() as i32).await {
+            match measure_lag(log, &topic, partitions.len() as i32).await {
                 Ok(values @ [undelivered, _, expired]) => {
                     let known = lock(&log.topics).get(&*topic).cloned();
                     if undelivered > expired && known.is_none_or(|known| !log.is_in_use(&known)) {
@@ -41,7 +41,7 @@ pub(crate) async fn watch(log: &KafkaLog) {
                     }
                     for (gauge, value) in gauges.iter().zip(values) {
                         gauge
-                            .get_or_create(&metrics::labels(&log.ctx, &topic))
+                            .get_or_create(&metrics::topic_labels(&log.ctx, &topic))
                             .set(value);
                     }
                 }
@@ -62,7 +62,7 @@ pub(crate) async fn watch(log: &KafkaLog) {
 }
 
 /// Returns the numbers of all, expiring and expired undelivered messages.
-async fn measure(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3], KafkaError> {
+async fn measure_lag(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3], KafkaError> {
     let partitions: Vec<_> = (0..count)
         .map(|number| PartitionId {
             topic: name.clone(),
@@ -76,7 +76,8 @@ async fn measure(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64; 3]
         .checked_sub(retention / 2)
         .unwrap_or(UNIX_EPOCH);
 
-    let (cluster, fetched) = (&log.cluster, Instant::now());
+    let cluster = &log.cluster;
+    let fetched = Instant::now();
     // The committed offsets come last, so that progress between the queries is not taken for a loss.
     let starts = cluster.ends(&partitions, PartitionEnd::Earliest).await?;
     let ends = cluster.ends(&partitions, PartitionEnd::Latest).await?;

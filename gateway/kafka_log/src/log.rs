@@ -94,7 +94,7 @@ impl KafkaLog {
         Self {
             ctx,
             cluster: ClusterClient::new(settings.cluster.clone()),
-            producer: writer::producer(&settings),
+            producer: writer::create_producer(&settings),
             settings,
             topics: Mutex::default(),
             sources: Mutex::default(),
@@ -118,7 +118,7 @@ impl KafkaLog {
         let mut tasks = JoinSet::new();
         tokio::select! {
             () = stop.cancelled() => {}
-            () = lag::watch(&self) => {}
+            () = lag::report_periodically(&self) => {}
             () = Box::pin(self.resolve_endpoints()) => {}
             () = self.supervise(&mut tasks, &stop) => {}
         }
@@ -169,9 +169,12 @@ impl KafkaLog {
 
     /// The topic whose reader fills a local queue.
     fn source_of(&self, queue: &str) -> Option<(Arc<LogTopic>, QueueHash)> {
-        let (owner, key) =
-            QueueKey::parse(queue).filter(|_| QueueLocation::of(queue) == QueueLocation::First)?;
-        Some((lock(&self.sources).get(owner)?.clone(), QueueHash::of(&key)))
+        let (owner, key) = QueueKey::parse(queue)
+            .filter(|_| QueueLocation::from_queue_name(queue) == QueueLocation::First)?;
+        Some((
+            lock(&self.sources).get(owner)?.clone(),
+            QueueHash::from_key(&key),
+        ))
     }
 
     /// Determines the topics of each new list of endpoints.
@@ -183,6 +186,7 @@ impl KafkaLog {
                 .iter()
                 .filter_map(|destination| Some(slot.endpoint(destination)?.0))
                 .collect();
+
             let mut failure = None;
             for list in &running {
                 if lock(&self.endpoint_topics).contains_key(list) {
@@ -204,6 +208,7 @@ impl KafkaLog {
                     }
                 }
             }
+
             *lock(&self.endpoints_error) = failure;
             sleep(RECONCILE_INTERVAL).await;
         }
@@ -227,7 +232,8 @@ impl KafkaLog {
 
     async fn supervise(self: &Arc<Self>, tasks: &mut JoinSet<()>, stop: &CancellationToken) {
         let mut readers = BTreeMap::new();
-        let (mut reported, mut next_log) = (None, Instant::now());
+        let mut reported = None;
+        let mut next_log = Instant::now();
         loop {
             self.reconcile(&mut readers, tasks, stop);
             let failure = readers
@@ -292,7 +298,8 @@ impl KafkaLog {
                 }
                 continue;
             }
-            let (stop, seen) = (stop.child_token(), Instant::now());
+            let stop = stop.child_token();
+            let seen = Instant::now();
             let reader = TopicReader::new(
                 self.clone(),
                 topic.clone(),

@@ -5,7 +5,7 @@ use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge}
 
 pub(crate) type TopicLabels = [(&'static str, String); 2];
 
-pub(crate) fn labels(ctx: &ComponentContext, topic: &str) -> TopicLabels {
+pub(crate) fn topic_labels(ctx: &ComponentContext, topic: &str) -> TopicLabels {
     [
         ("component_id", ctx.id().to_string()),
         ("topic", topic.to_owned()),
@@ -24,7 +24,7 @@ impl TopicCounters {
     pub(crate) fn new(ctx: &ComponentContext, topic: &str) -> Self {
         let counter = |name: &'static str, help: &str| {
             let family: Family<TopicLabels, Counter> = ctx.services().metrics().family(name, help);
-            family.get_or_create_owned(&labels(ctx, topic))
+            family.get_or_create_owned(&topic_labels(ctx, topic))
         };
         Self {
             written: counter(

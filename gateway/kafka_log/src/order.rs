@@ -50,7 +50,7 @@ pub(crate) struct MessageTime {
 }
 
 impl MessageTime {
-    pub(crate) fn of(
+    pub(crate) fn from_message(
         family: PayloadFamily,
         key: &QueueKey,
         envelope: &Envelope,
@@ -175,7 +175,7 @@ impl GroupOrder {
 mod tests {
     use super::*;
 
-    fn message(written: i64, minute: i64, partitions: u32) -> MessageTime {
+    fn message_time(written: i64, minute: i64, partitions: u32) -> MessageTime {
         MessageTime {
             written,
             sampled: minute * 60_000,
@@ -186,15 +186,15 @@ mod tests {
     #[test]
     fn message_waits_only_for_an_earlier_one_that_it_could_get_rejected() {
         for (front, expected) in [
-            (message(4, 70, 2), false),
-            (message(4, 69, 2), true),
-            (message(6, 0, 2), false),
-            (message(4, 100, 1), true),
-            (message(4, 100, 0), false),
+            (message_time(4, 70, 2), false),
+            (message_time(4, 69, 2), true),
+            (message_time(6, 0, 2), false),
+            (message_time(4, 100, 1), true),
+            (message_time(4, 100, 0), false),
             (MessageTime::default(), true),
         ] {
             assert_eq!(
-                message(5, 100, 2).waits_for(front, LEAD_MAX),
+                message_time(5, 100, 2).waits_for(front, LEAD_MAX),
                 expected,
                 "{front:?}"
             );
@@ -209,7 +209,7 @@ mod tests {
             let mut order = GroupOrder::default();
             for step in 0..3 {
                 let fronts = PartitionFronts {
-                    by_queue: [(queue, message(1 + step * speed, 0, 2))].into(),
+                    by_queue: [(queue, message_time(1 + step * speed, 0, 2))].into(),
                     head: None,
                 };
                 let progress = GroupProgress {
@@ -220,10 +220,10 @@ mod tests {
                 tokio::time::advance(WAIT_MAX / 2).await;
             }
             assert_eq!(
-                order.must_wait(queue, message(9, 100, 2), LEAD_MAX),
+                order.must_wait(queue, message_time(9, 100, 2), LEAD_MAX),
                 expected
             );
-            assert!(!order.must_wait(QueueHash(2), message(9, 100, 2), LEAD_MAX));
+            assert!(!order.must_wait(QueueHash(2), message_time(9, 100, 2), LEAD_MAX));
         }
     }
 }

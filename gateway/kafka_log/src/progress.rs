@@ -35,7 +35,7 @@ struct ProgressPoller<'a> {
 }
 
 /// Supplies the window with snapshots whenever it needs them.
-pub(crate) async fn watch(reader: &TopicReader) {
+pub(crate) async fn supply_snapshots(reader: &TopicReader) {
     loop {
         sleep(FAST_INTERVAL).await;
         if reader.topic.window.request_progress().is_some() {
@@ -59,6 +59,7 @@ impl ProgressPoller<'_> {
     async fn run(mut self) {
         let topic = &self.reader.topic;
         let mut polled_at = Instant::now();
+
         while let Some(is_urgent) = topic.window.request_progress() {
             if is_urgent || polled_at.elapsed() >= SLOW_INTERVAL {
                 let assignment = topic.window.assignment();
@@ -86,6 +87,7 @@ impl ProgressPoller<'_> {
                     }
                 }
             }
+
             sleep(FAST_INTERVAL).await;
         }
     }
@@ -204,7 +206,7 @@ impl ProgressPoller<'_> {
                         .filter(|message| message.offset >= offset);
                     let time = messages.find_map(|message| {
                         let (key, envelope) = Envelope::read(message, family).ok()?;
-                        Some(MessageTime::of(family, &key, &envelope, message))
+                        Some(MessageTime::from_message(family, &key, &envelope, message))
                     });
                     self.times.insert((id.number, offset), time);
                     offsets.pop_first();

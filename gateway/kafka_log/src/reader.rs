@@ -189,7 +189,7 @@ impl TopicReader {
             () = Box::pin(self.catch_up()) => {}
             () = Box::pin(self.count_backlog()) => {}
             () = Box::pin(self.track_copies()) => {}
-            () = Box::pin(progress::watch(self)) => {}
+            () = Box::pin(progress::supply_snapshots(self)) => {}
             () = checkpoints.run() => {}
         }
 
@@ -307,7 +307,8 @@ impl TopicReader {
         let mut reader = self
             .log
             .start_offset_reader(&self.topic.name, FETCH_BYTES)?;
-        let (mut oldest, mut turn_start) = (true, Instant::now());
+        let mut oldest = true;
+        let mut turn_start = Instant::now();
         while turn_start.elapsed() < CATCH_UP_IDLE {
             let from = self.topic.window.catch_up_offsets(oldest);
             if from.is_empty() {
@@ -335,8 +336,8 @@ impl TopicReader {
         for message in fetched.records {
             match Envelope::read(&message, self.family) {
                 Ok((key, envelope)) => messages.push(LogMessage {
-                    queue: QueueHash::of(&key),
-                    time: MessageTime::of(self.family, &key, &envelope, &message),
+                    queue: QueueHash::from_key(&key),
+                    time: MessageTime::from_message(self.family, &key, &envelope, &message),
                     is_ordered: is_ordered(self.family, key.signal),
                     offset: message.offset,
                     timestamp: message.timestamp,
@@ -347,7 +348,8 @@ impl TopicReader {
                 Err(error @ EnvelopeError::Invalid) => {
                     let is_new = matches!(pass, ReadPass::Head);
                     if is_new && (self.topic.counters.invalid.inc() + 1).is_power_of_two() {
-                        let (topic, offset) = (self.topic.name.as_str(), message.offset);
+                        let topic = self.topic.name.as_str();
+                        let offset = message.offset;
                         tracing::warn!(
                             topic,
                             partition = partition.number,
@@ -359,6 +361,7 @@ impl TopicReader {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(PartitionBatch {
             partition,
             pass,
@@ -386,14 +389,16 @@ impl TopicReader {
                 }
             }
         }
+
         let records = self.topic.window.select(batches);
-        let (mut rest, mut batch) = (&records[..], records.len());
+        let mut rest = &records[..];
+        let mut batch_size = records.len();
         while !rest.is_empty() {
-            batch = batch.min(rest.len());
-            match self.copy(&rest[..batch], &mut leftovers).await {
-                Ok(()) => rest = &rest[batch..],
+            batch_size = batch_size.min(rest.len());
+            match self.copy(&rest[..batch_size], &mut leftovers).await {
+                Ok(()) => rest = &rest[batch_size..],
                 // A small or nearly full WAL can still admit a part.
-                Err(_) if batch > 1 => batch /= 2,
+                Err(_) if batch_size > 1 => batch_size /= 2,
                 Err(error) => {
                     self.report(Some(error.to_string()));
                     sleep(BACKOFF).await;
@@ -408,7 +413,8 @@ impl TopicReader {
         records: &[(QueueKey, wal::Record)],
         leftovers: &mut LeftoverCopies,
     ) -> Result<(), CopyError> {
-        let (mut queues, mut appends) = (Vec::new(), Vec::new());
+        let mut queues = Vec::new();
+        let mut appends = Vec::new();
         for (key, record) in records {
             let queue = self.open_queue(key, QueueLocation::First).await?;
             if leftovers.position_of(&queue, record).is_none() {
@@ -419,6 +425,7 @@ impl TopicReader {
             }
             queues.push(queue);
         }
+
         let wal = self.log.ctx.services().wal();
         wal.commit_sharing(None, appends, Vec::new()).await?;
         for ((key, record), queue) in records.iter().zip(queues) {
@@ -456,7 +463,7 @@ impl TopicReader {
         let mut pending = copies::find_pending(queue, queue.first_pending()).await?;
         pending.retain(|(_, origin)| tags.contains(&origin.tag));
         let positions = pending.into_iter().map(|(position, _)| position).collect();
-        copies::remove(self.log.ctx.services(), queue, positions).await
+        copies::remove_records(self.log.ctx.services(), queue, positions).await
     }
 
     fn report(&self, error: Option<String>) {
@@ -466,7 +473,8 @@ impl TopicReader {
 
 impl RecordHandler for TopicReader {
     fn assigned(&self, _: &str, partitions: &[PartitionId]) {
-        let (topic, partitions) = (self.topic.name.as_str(), partitions.len());
+        let topic = self.topic.name.as_str();
+        let partitions = partitions.len();
         tracing::info!(topic, partitions, "Kafka partitions assigned");
         *lock(&self.assigned_at) = Some(Instant::now());
         self.report(None);
@@ -488,6 +496,7 @@ impl RecordHandler for TopicReader {
         let _copying = self.copying.lock().await;
         let items = self.topic.window.undelivered_items();
         let undelivered = self.topic.window.revoke(&partitions);
+
         if services.listeners().is_shutting_down() {
             services
                 .shared_log()
@@ -496,6 +505,7 @@ impl RecordHandler for TopicReader {
         if !self.has_successor() {
             return;
         }
+
         let removal = async {
             for (queue, tags) in undelivered {
                 if let Err(error) = self.remove_copies(&queue, &tags).await {

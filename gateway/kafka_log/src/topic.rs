@@ -170,13 +170,15 @@ impl LogTopic {
     }
 
     async fn refresh_layout(&self, log: &KafkaLog) -> Result<(), TopicError> {
-        let (settings, name) = (&log.settings, self.name.as_str());
+        let settings = &log.settings;
+        let name = self.name.as_str();
         let mut partitions = log.cluster.metadata().await?.topics.remove(name);
         if partitions.is_none() && settings.manages_topics {
             self.create(log).await.map_err(TopicError::Create)?;
             sleep(PROPAGATION_DELAY).await;
             partitions = log.cluster.metadata().await?.topics.remove(name);
         }
+
         let partitions = partitions.unwrap_or_default();
         let mut layout = TopicLayout {
             partitions: NonZeroU32::new(partitions.len() as u32).ok_or(TopicError::Missing)?,
@@ -190,10 +192,12 @@ impl LogTopic {
             let admin = TopicAdmin::start(&settings.cluster)?;
             layout = layout.with_config(&admin.config(name).await?)?;
         }
+
         let required = layout.min_insync_replicas;
         for partition in &partitions {
             at_least("the replication factor", partition.all.len(), required)?;
         }
+
         let previous = lock(&self.state).layout.replace(layout);
         if layout.has_size_limit && previous != Some(layout) {
             tracing::warn!(
@@ -201,6 +205,7 @@ impl LogTopic {
                 "retention.bytes is set, so Kafka can delete a backlog before the lag alert fires"
             );
         }
+
         for partition in &partitions {
             if partition.leader.is_none() || partition.in_sync.len() < required {
                 return Err(TopicError::Partition(partition.number));
@@ -254,7 +259,8 @@ impl TopicLayout {
             ("unclean.leader.election.enable", "false"),
         ] {
             if let Some(value) = config.get(name).filter(|value| *value != expected) {
-                let (value, expected) = (value.clone(), expected.to_owned());
+                let value = value.clone();
+                let expected = expected.to_owned();
                 return Err(TopicError::Setting {
                     name,
                     value,
@@ -262,13 +268,14 @@ impl TopicLayout {
                 });
             }
         }
+
         // Kafka reports an unlimited value as -1.
         let limit = |name: &str| config.get(name)?.parse::<u64>().ok();
-        let require = |name: &'static str, least: usize| {
+        let require = |name: &'static str, minimum: usize| {
             at_least(
                 name,
                 limit(name).ok_or(TopicError::Unreadable(name))? as usize,
-                least,
+                minimum,
             )
         };
         Ok(Self {

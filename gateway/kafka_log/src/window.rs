@@ -234,7 +234,7 @@ impl QueueWindow {
         queue: wal::Queue,
         position: Option<wal::Position>,
     ) {
-        if let Some(queued) = lock(&self.state).queues.get_mut(&QueueHash::of(key)) {
+        if let Some(queued) = lock(&self.state).queues.get_mut(&QueueHash::from_key(key)) {
             let next = queued
                 .messages
                 .partition_point(|message| message.end.is_some());

@@ -30,7 +30,7 @@ const SAMPLE_BYTES: usize = 512;
 const RESOLVE_POLL: Duration = Duration::from_millis(20);
 
 /// Creates the producer that all requests share, so that their messages are batched.
-pub(crate) fn producer(settings: &KafkaLogSettings) -> Producer {
+pub(crate) fn create_producer(settings: &KafkaLogSettings) -> Producer {
     let options = ProducerOptions {
         acks: RequiredAcks::All,
         compression: CompressionMethod {
@@ -149,13 +149,14 @@ impl KafkaLog {
             kafka_unavailable()
         };
         let layout = self.writable_layout(&topic).map_err(unavailable)?;
-        let (family, mut messages) = (group.family, Vec::new());
+        let family = group.family;
+        let mut messages = Vec::new();
         for (key, _, record) in &group.records {
             let parts = if is_ordered(family, key.signal)
                 || topic.feeds_sampler
                 || self.settings.splits_unordered
             {
-                split(family, key.signal, record.clone(), layout).await?
+                split_record(family, key.signal, record.clone(), layout).await?
             } else {
                 vec![(
                     sample_hash(&record.payload) % layout.partitions,
@@ -163,7 +164,7 @@ impl KafkaLog {
                 )]
             };
             for (partition, part) in parts {
-                messages.extend(encode(family, key, &part, partition, layout)?);
+                messages.extend(encode_messages(family, key, &part, partition, layout)?);
             }
         }
         let result = self.producer.write(&[(topic.name.clone(), messages)]).await;
@@ -208,7 +209,7 @@ fn kafka_unavailable() -> Refusal {
     Refusal::unavailable("kafka_unavailable", message)
 }
 
-async fn split(
+async fn split_record(
     family: PayloadFamily,
     signal: Signal,
     record: wal::Record,
@@ -223,7 +224,7 @@ async fn split(
         .map_err(|error| Refusal::invalid("malformed", error.to_string()))
 }
 
-fn encode(
+fn encode_messages(
     family: PayloadFamily,
     key: &QueueKey,
     record: &wal::Record,

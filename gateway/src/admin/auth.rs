@@ -56,7 +56,8 @@ pub(super) struct AccessPolicy {
 
 impl AccessPolicy {
     pub(super) async fn check(&self, request: Request, next: Next) -> Response {
-        let (path, headers) = (request.uri().path(), request.headers());
+        let path = request.uri().path();
+        let headers = request.headers();
         match self.gate.check(path, headers) {
             AuthDecision::Pass
                 if self.needs_login(request.method(), path) && !self.gate.is_logged_in(headers) =>
@@ -126,9 +127,14 @@ mod tests {
     use super::*;
     use crate::net::admin_auth::AdminCredentials;
 
-    async fn status(gate: &AdminAuth, listen: &str, route: &str, authorization: &str) -> u16 {
+    async fn response_status(
+        auth: &AdminAuth,
+        listen: &str,
+        route: &str,
+        authorization: &str,
+    ) -> u16 {
         let policy = Arc::new(AccessPolicy {
-            gate: gate.clone(),
+            gate: auth.clone(),
             listen: listen.parse().unwrap(),
             prefix: "/ui".to_owned(),
         });
@@ -154,8 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn new_state_changing_routes_need_loopback_or_a_login() {
-        let gate = AdminAuth::default();
-        gate.configured();
+        let auth = AdminAuth::default();
+        auth.configured();
         for (listen, route, expected) in [
             ("127.0.0.1:1", "POST /api/v0/new", 200),
             ("[::]:1", "POST /api/v0/new", 403),
@@ -168,19 +174,20 @@ mod tests {
             ("[::]:1", "POST /ui/try/loki.process.a", 200),
         ] {
             assert_eq!(
-                status(&gate, listen, route, "").await,
+                response_status(&auth, listen, route, "").await,
                 expected,
                 "{listen} {route}"
             );
         }
+
         // The configured filter does not cover the route, but the login still counts.
-        let hold = gate.hold();
-        let lock = AdminCredentials::new("bob", "sesame", vec!["/metrics".to_owned()], true);
-        hold.apply(None, Some(Arc::new(lock)));
+        let hold = auth.hold();
+        let credentials = AdminCredentials::new("bob", "sesame", vec!["/metrics".to_owned()], true);
+        hold.apply(None, Some(Arc::new(credentials)));
         for (authorization, expected) in [("Basic Ym9iOnNlc2FtZQ==", 200), ("Basic Ym9iOng=", 403)]
         {
             assert_eq!(
-                status(&gate, "[::]:1", "POST /api/v0/new", authorization).await,
+                response_status(&auth, "[::]:1", "POST /api/v0/new", authorization).await,
                 expected
             );
         }

@@ -100,7 +100,7 @@ pub(super) async fn list(State(app): State<Arc<App>>) -> Response {
 }
 
 /// Lists the components of one module.
-pub(super) async fn of_module(State(app): State<Arc<App>>, Path(path): Path<String>) -> Response {
+pub(super) async fn list_module(State(app): State<Arc<App>>, Path(path): Path<String>) -> Response {
     match module_in(&path) {
         Some(module) => in_module(app.engine().view().await, "", module),
         None => StatusCode::NOT_FOUND.into_response(),
@@ -108,16 +108,16 @@ pub(super) async fn of_module(State(app): State<Arc<App>>, Path(path): Path<Stri
 }
 
 pub(super) async fn detail(State(app): State<Arc<App>>, Path(id): Path<String>) -> Response {
-    of_id(app.engine().detail(&id).await)
+    detail_response(app.engine().detail(&id).await)
 }
 
 /// Lists the top-level components of the remote configuration.
-pub(super) async fn remote(State(app): State<Arc<App>>) -> Response {
+pub(super) async fn list_remote(State(app): State<Arc<App>>) -> Response {
     in_module(app.remote().view().await, REMOTE, REMOTE)
 }
 
 /// Lists the components of one module of the remote configuration.
-pub(super) async fn of_remote_module(
+pub(super) async fn list_remote_module(
     State(app): State<Arc<App>>,
     Path(path): Path<String>,
 ) -> Response {
@@ -128,11 +128,11 @@ pub(super) async fn of_remote_module(
 }
 
 pub(super) async fn remote_detail(State(app): State<Arc<App>>, Path(id): Path<String>) -> Response {
-    of_id(app.remote().detail(&id).await)
+    detail_response(app.remote().detail(&id).await)
 }
 
 /// Returns all components with their arguments, exports and debug information.
-pub(super) async fn everything(app: &App) -> Json {
+pub(super) async fn describe_all(app: &App) -> Json {
     let mut all = Vec::new();
     for engine in [app.engine(), app.remote()] {
         for view in engine.view().await {
@@ -164,7 +164,7 @@ fn in_module(views: Vec<NodeView>, graph: &str, module: &str) -> Response {
     axum::Json(components.collect::<Vec<_>>()).into_response()
 }
 
-fn of_id(detail: Option<NodeDetail>) -> Response {
+fn detail_response(detail: Option<NodeDetail>) -> Response {
     match detail {
         Some(detail) => axum::Json(Component::from(detail)).into_response(),
         None => (StatusCode::NOT_FOUND, "no component has this ID\n").into_response(),

@@ -29,13 +29,13 @@ pub(super) fn may_reload_by_get(listen: SocketAddr) -> bool {
 /// Refuses cross-site requests. On loopback it also refuses other host names, which indicate DNS
 /// rebinding.
 pub(super) async fn check(listen: SocketAddr, request: Request, next: Next) -> Response {
-    match refusal(listen, &request) {
+    match refusal_reason(listen, &request) {
         None => next.run(request).await,
         Some(reason) => (StatusCode::FORBIDDEN, format!("refused: {reason}\n")).into_response(),
     }
 }
 
-fn refusal(listen: SocketAddr, request: &Request) -> Option<&'static str> {
+fn refusal_reason(listen: SocketAddr, request: &Request) -> Option<&'static str> {
     let text = |name| {
         request
             .headers()
@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn cross_site_requests_are_refused() {
-        let (loopback, open) = ("127.0.0.1:12345", "0.0.0.0:12345");
+        let loopback = "127.0.0.1:12345";
+        let open = "0.0.0.0:12345";
         for (listen, name, value, refused) in [
             (loopback, "sec-fetch-site", "cross-site", true),
             (loopback, "sec-fetch-site", "same-site", true),
@@ -126,7 +127,7 @@ mod tests {
                 .header(name, value)
                 .body(axum::body::Body::empty())
                 .unwrap();
-            let found = refusal(listen.parse().unwrap(), &request);
+            let found = refusal_reason(listen.parse().unwrap(), &request);
             assert_eq!(
                 found.is_some(),
                 refused,
@@ -151,7 +152,7 @@ mod tests {
                 request = request.header(SEC_FETCH_SITE, site);
             }
             let request = request.body(axum::body::Body::empty()).unwrap();
-            let found = refusal("127.0.0.1:12345".parse().unwrap(), &request);
+            let found = refusal_reason("127.0.0.1:12345".parse().unwrap(), &request);
             assert_eq!(found.is_some(), refused, "{host} {site:?}: {found:?}");
         }
     }

@@ -71,19 +71,19 @@ impl DeadLetterQuery {
 
 pub(super) async fn list(
     State(app): State<Arc<App>>,
-    Query(choice): Query<DeadLetterQuery>,
+    Query(query): Query<DeadLetterQuery>,
     headers: HeaderMap,
 ) -> Response {
-    if choice.body
+    if query.body
         && let Some(refusal) = super::auth::refuse_payloads(&app, &headers)
     {
         return refusal;
     }
-    let selection = match choice.selection() {
+    let selection = match query.selection() {
         Ok(selection) => selection,
-        Err(reason) => return refused(reason),
+        Err(reason) => return bad_request(reason),
     };
-    let array = stream_array(letters(&app).scan(&selection), choice.body);
+    let array = stream_array(open_store(&app).scan(&selection), query.body);
     (
         [(header::CONTENT_TYPE, "application/json")],
         Body::from_stream(array),
@@ -109,17 +109,17 @@ fn stream_array(
 
 pub(super) async fn replay(
     State(app): State<Arc<App>>,
-    Query(choice): Query<DeadLetterQuery>,
+    Query(query): Query<DeadLetterQuery>,
 ) -> Response {
-    match choice.explicit_selection() {
+    match query.explicit_selection() {
         Ok(selection) => match requeue(&app, &selection).await {
             Ok((MovedTotals { letters, items }, Some(warning))) => {
                 Json(json!({ "letters": letters, "items": items, "warning": warning }))
                     .into_response()
             }
-            result => answer(result.map(|(moved, _)| moved)),
+            result => totals_response(result.map(|(moved, _)| moved)),
         },
-        Err(reason) => refused(reason),
+        Err(reason) => bad_request(reason),
     }
 }
 
@@ -129,11 +129,14 @@ pub(super) async fn requeue(
     app: &App,
     selection: &DeadLetterSelection,
 ) -> Result<(MovedTotals, Option<String>), DeadLetterError> {
-    let (store, queues) = (letters(app), app.services().queues());
+    let store = open_store(app);
+    let queues = app.services().queues();
     let before = store.items();
     let moved = store.replay_waking(selection, &|| queues.rescan()).await;
     queues.rescan();
-    let (after, running) = (store.items(), queues.destinations());
+    let after = store.items();
+
+    let running = queues.destinations();
     let is_running = |name: &str| {
         let mut running = running.iter();
         running.any(|other| component_of(other) == component_of(name))
@@ -143,6 +146,7 @@ pub(super) async fn requeue(
         .filter(|entry| !after.contains(entry) && !is_running(&entry.0))
         .map(|(name, _)| name.as_str())
         .collect();
+
     let warning = (!removed.is_empty()).then(|| {
         format!(
             "replayed data is queued for {}, which is not in the configuration; use `corten queue \
@@ -158,31 +162,31 @@ pub(super) async fn requeue(
 
 pub(super) async fn remove(
     State(app): State<Arc<App>>,
-    Query(choice): Query<DeadLetterQuery>,
+    Query(query): Query<DeadLetterQuery>,
 ) -> Response {
-    match choice.explicit_selection() {
-        Ok(selection) => answer(letters(&app).remove(&selection).await),
-        Err(reason) => refused(reason),
+    match query.explicit_selection() {
+        Ok(selection) => totals_response(open_store(&app).remove(&selection).await),
+        Err(reason) => bad_request(reason),
     }
 }
 
-fn letters(app: &App) -> DeadLetters {
+fn open_store(app: &App) -> DeadLetters {
     DeadLetters::of_gateway(app.services())
 }
 
-fn answer(moved: Result<MovedTotals, DeadLetterError>) -> Response {
+fn totals_response(moved: Result<MovedTotals, DeadLetterError>) -> Response {
     match moved {
         Ok(MovedTotals { letters, items }) => {
             Json(json!({ "letters": letters, "items": items })).into_response()
         }
-        Err(reason) => later(&reason),
+        Err(reason) => unavailable_response(&reason),
     }
 }
 
-fn refused(reason: SelectionError) -> Response {
+fn bad_request(reason: SelectionError) -> Response {
     (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response()
 }
 
-fn later(reason: &DeadLetterError) -> Response {
+fn unavailable_response(reason: &DeadLetterError) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }

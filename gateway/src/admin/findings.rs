@@ -41,36 +41,36 @@ pub(super) enum FindingKind {
 }
 
 /// Returns all findings, in chronological order where that is known.
-pub(super) async fn of(app: &App, id: &TraceId) -> Vec<TraceFinding> {
+pub(super) async fn collect_findings(app: &App, id: &TraceId) -> Vec<TraceFinding> {
     let services = app.services();
-    let log = services.wal().clone();
+    let wal = services.wal().clone();
     let (trace, dead_lettered, views) = tokio::join!(
         services.trail().search(id),
-        search::dead_lettered(&log, id),
+        search::dead_lettered(&wal, id),
         app.components()
     );
     let id = *id;
-    let owed = tokio::task::spawn_blocking(move || search::search_queues(&log, &id)).await;
-    let owed = owed.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
-    let setbacks = services.ledger().accounts().into_iter();
-    let setbacks = setbacks.filter_map(|account| {
-        let setback = account.owed?.setback?;
-        Some((account.component, setback.message))
+    let queued = tokio::task::spawn_blocking(move || search::search_queues(&wal, &id)).await;
+    let queued = queued.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
+    let failures = services.ledger().accounts().into_iter();
+    let failures = failures.filter_map(|account| {
+        let failure = account.owed?.setback?;
+        Some((account.component, failure.message))
     });
-    let setbacks: Vec<(String, String)> = setbacks.collect();
-    let mut findings = describe(trace, owed, dead_lettered, &views, &setbacks);
+    let failures: Vec<(String, String)> = failures.collect();
+    let mut findings = describe_trace(trace, queued, dead_lettered, &views, &failures);
     for finding in &mut findings {
         finding.text = redact::text(&finding.text).into_owned();
     }
     findings
 }
 
-fn describe(
+fn describe_trace(
     trace: TraceHistory,
-    owed: Result<QueueSearchResult, search::SearchError>,
+    queued: Result<QueueSearchResult, search::SearchError>,
     dead_lettered: Result<Vec<DeadLettered>, crate::delivery::DeadLetterError>,
     views: &[NodeView],
-    setbacks: &[(String, String)],
+    failures: &[(String, String)],
 ) -> Vec<TraceFinding> {
     let remark = |text: String| TraceFinding {
         component: String::new(),
@@ -89,7 +89,8 @@ fn describe(
         let text = format!("{} batches arrived too fast to be tracked.", trace.missed);
         findings.push(remark(text));
     }
-    let owed = owed.unwrap_or_else(|error| {
+
+    let queued = queued.unwrap_or_else(|error| {
         findings.push(remark(format!("Failed to search the queues: {error}.")));
         QueueSearchResult::default()
     });
@@ -99,103 +100,131 @@ fn describe(
         )));
         Vec::new()
     });
-    if !owed.is_whole {
+    if !queued.is_whole {
         findings.push(remark(
             "Only part of the queued data was searched.".to_owned(),
         ));
     }
+
     let decides = |id: &str| trace.decisions.iter().any(|(known, _)| **known == *id);
     let is_in_wal = |id: &str| {
-        let is_it = |component: &str| component.split('#').next() == Some(id);
-        let waits = owed.owing.iter().any(|owing| is_it(&owing.component));
-        let refused = dead_lettered.iter().any(|letter| is_it(&letter.component));
-        waits || refused
-    };
-    for seen in &trace.observations {
-        let hands_on = views
+        let is_same = |component: &str| component.split('#').next() == Some(id);
+        let is_queued = queued
+            .owing
             .iter()
-            .any(|view| *view.id == *seen.component && view.hands_on);
+            .any(|pending| is_same(&pending.component));
+        let refused = dead_lettered
+            .iter()
+            .any(|letter| is_same(&letter.component));
+        is_queued || refused
+    };
+    for observation in &trace.observations {
+        let forwards = views
+            .iter()
+            .any(|view| *view.id == *observation.component && view.forwards_data);
         // A backlog from before tracking started has only an outcome.
-        if seen.taken > 0 || seen.handed_on > 0 || seen.refused > 0 {
-            findings.push(observation(seen, hands_on, decides(&seen.component)));
+        if observation.taken > 0 || observation.forwarded > 0 || observation.refused > 0 {
+            findings.push(observation_finding(
+                observation,
+                forwards,
+                decides(&observation.component),
+            ));
         }
-        if !hands_on {
-            findings.extend(outcomes(seen, is_in_wal(&seen.component)));
+        if !forwards {
+            findings.extend(outcome_findings(
+                observation,
+                is_in_wal(&observation.component),
+            ));
         }
     }
-    findings.extend(trace.decisions.iter().map(decision));
-    let owing = owed.owing.into_iter();
-    let owing = owing.filter(|owing| !decides(&owing.component));
-    findings.extend(owing.map(|owing| waiting(owing, setbacks)));
-    findings.extend(dead_lettered.into_iter().map(letter));
+
+    findings.extend(trace.decisions.iter().map(decision_finding));
+    let pending = queued.owing.into_iter();
+    let pending = pending.filter(|pending| !decides(&pending.component));
+    findings.extend(pending.map(|pending| queued_finding(pending, failures)));
+    findings.extend(dead_lettered.into_iter().map(dead_letter_finding));
     findings
 }
 
-fn observation(seen: &SpanObservation, hands_on: bool, decides: bool) -> TraceFinding {
+fn observation_finding(
+    observation: &SpanObservation,
+    forwards: bool,
+    decides: bool,
+) -> TraceFinding {
     let SpanObservation {
         component,
         at,
-        taken,
-        handed_on,
+        taken: received,
+        forwarded,
         refused,
         refusal,
         ..
-    } = seen;
+    } = observation;
     // A connector turns spans into metrics, and a sampler reports its own decision.
-    let is_filter = component.contains("otelcol.processor.") && hands_on && !decides;
-    let (what, text) = match (refusal, *taken, *handed_on) {
-        (Some(why), ..) => (
+    let is_filter = component.contains("otelcol.processor.") && forwards && !decides;
+    let (kind, text) = match (refusal, *received, *forwarded) {
+        (Some(reason), ..) => (
             FindingKind::Lost,
-            format!("refused {}: {why}", spans(*refused)),
+            format!("refused {}: {reason}", format_spans(*refused)),
         ),
-        (None, 0, handed_on) => (
+        (None, 0, forwarded) => (
             FindingKind::Passed,
-            format!("received {}", spans(handed_on)),
+            format!("received {}", format_spans(forwarded)),
         ),
-        (None, taken, 0) if is_filter => (
+        (None, received, 0) if is_filter => (
             FindingKind::Lost,
-            format!("received {} and forwarded none", spans(taken)),
+            format!("received {} and forwarded none", format_spans(received)),
         ),
-        (None, taken, handed_on) if is_filter && handed_on < taken => (
+        (None, received, forwarded) if is_filter && forwarded < received => (
             FindingKind::Lost,
-            format!("received {} and forwarded {handed_on}", spans(taken)),
+            format!(
+                "received {} and forwarded {forwarded}",
+                format_spans(received)
+            ),
         ),
-        (None, taken, _) => (FindingKind::Passed, format!("received {}", spans(taken))),
+        (None, received, _) => (
+            FindingKind::Passed,
+            format!("received {}", format_spans(received)),
+        ),
     };
+
     TraceFinding {
         component: component.to_string(),
-        what,
+        what: kind,
         text,
-        at: seconds(*at),
+        at: unix_seconds(*at),
     }
 }
 
 /// The outcomes that a destination recorded. Spans that have none, and are neither queued nor dead
 /// letters, are reported as unknown.
-fn outcomes(seen: &SpanObservation, is_in_wal: bool) -> Vec<TraceFinding> {
+fn outcome_findings(observation: &SpanObservation, is_in_wal: bool) -> Vec<TraceFinding> {
     let mut outcomes = Vec::new();
-    if seen.delivered > 0 {
+    if observation.delivered > 0 {
         outcomes.push((
             FindingKind::Passed,
-            format!("delivered {}", spans(seen.delivered)),
+            format!("delivered {}", format_spans(observation.delivered)),
         ));
     }
 
     // A dead letter has a finding of its own, with the backend's error.
-    let reason = seen
+    let reason = observation
         .drop_reason
         .as_ref()
         .filter(|reason| !(is_in_wal && reason.starts_with(DEAD_LETTERED)));
-    if let Some(reason) = reason.filter(|_| seen.dropped > 0) {
+    if let Some(reason) = reason.filter(|_| observation.dropped > 0) {
         outcomes.push((
             FindingKind::Lost,
-            format!("dropped {} (reason {reason})", spans(seen.dropped)),
+            format!(
+                "dropped {} (reason {reason})",
+                format_spans(observation.dropped)
+            ),
         ));
     }
 
-    let unknown = seen
+    let unknown = observation
         .taken
-        .saturating_sub(seen.delivered.saturating_add(seen.dropped));
+        .saturating_sub(observation.delivered.saturating_add(observation.dropped));
     if unknown > 0 && !is_in_wal {
         let cause = match reason {
             Some(reason) => format!("part of the same request was dropped (reason {reason})"),
@@ -204,21 +233,26 @@ fn outcomes(seen: &SpanObservation, is_in_wal: bool) -> Vec<TraceFinding> {
         };
         outcomes.push((
             FindingKind::Remark,
-            format!("has no recorded outcome for {}; {cause}", spans(unknown)),
+            format!(
+                "has no recorded outcome for {}; {cause}",
+                format_spans(unknown)
+            ),
         ));
     }
 
-    let finding = |(what, text)| TraceFinding {
-        component: seen.component.to_string(),
-        what,
+    let finding = |(kind, text)| TraceFinding {
+        component: observation.component.to_string(),
+        what: kind,
         text,
-        at: seconds(seen.at),
+        at: unix_seconds(observation.at),
     };
     outcomes.into_iter().map(finding).collect()
 }
 
-fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>)) -> TraceFinding {
-    let (what, text) = match said {
+fn decision_finding(
+    (component, decision): &(std::sync::Arc<str>, Option<SamplingDecision>),
+) -> TraceFinding {
+    let (kind, text) = match decision {
         Some(SamplingDecision::Waits(text)) => (FindingKind::Waits, text.clone()),
         Some(SamplingDecision::Kept(text)) => (FindingKind::Passed, text.clone()),
         Some(SamplingDecision::Dropped(text)) => (FindingKind::Lost, text.clone()),
@@ -229,29 +263,32 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<SamplingDecision>))
     };
     TraceFinding {
         component: component.to_string(),
-        what,
+        what: kind,
         text,
         at: None,
     }
 }
 
-fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> TraceFinding {
-    let why = setbacks
+fn queued_finding(pending: PendingSpans, failures: &[(String, String)]) -> TraceFinding {
+    let reason = failures
         .iter()
-        .find(|(component, _)| *component == owing.component);
-    let text = match why {
-        Some((_, message)) => format!("has {} queued: {message}", spans(owing.spans as u32)),
-        None => format!("has {} queued", spans(owing.spans as u32)),
+        .find(|(component, _)| *component == pending.component);
+    let text = match reason {
+        Some((_, message)) => format!(
+            "has {} queued: {message}",
+            format_spans(pending.spans as u32)
+        ),
+        None => format!("has {} queued", format_spans(pending.spans as u32)),
     };
     TraceFinding {
-        component: owing.component,
+        component: pending.component,
         what: FindingKind::Waits,
         text,
-        at: seconds(owing.since),
+        at: unix_seconds(pending.since),
     }
 }
 
-fn letter(letter: DeadLettered) -> TraceFinding {
+fn dead_letter_finding(letter: DeadLettered) -> TraceFinding {
     let DeadLettered {
         component,
         spans: count,
@@ -263,20 +300,20 @@ fn letter(letter: DeadLettered) -> TraceFinding {
         what: FindingKind::Lost,
         text: format!(
             "stored {} as a dead letter after the destination rejected it: {words}",
-            spans(count as u32)
+            format_spans(count as u32)
         ),
-        at: seconds(at),
+        at: unix_seconds(at),
     }
 }
 
-fn spans(count: u32) -> String {
+fn format_spans(count: u32) -> String {
     match count {
         1 => "1 span".to_owned(),
         many => format!("{many} spans"),
     }
 }
 
-fn seconds(time: SystemTime) -> Option<u64> {
+fn unix_seconds(time: SystemTime) -> Option<u64> {
     let since = time.duration_since(UNIX_EPOCH).ok()?;
     Some(since.as_secs())
 }
@@ -285,12 +322,17 @@ fn seconds(time: SystemTime) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn seen(component: &str, taken: u32, handed_on: u32, refusal: Option<&str>) -> SpanObservation {
+    fn span_observation(
+        component: &str,
+        received: u32,
+        forwarded: u32,
+        refusal: Option<&str>,
+    ) -> SpanObservation {
         SpanObservation {
             component: component.into(),
             at: UNIX_EPOCH,
-            taken,
-            handed_on,
+            taken: received,
+            forwarded,
             refused: u32::from(refusal.is_some()),
             refusal: refusal.map(str::to_owned),
             delivered: 0,
@@ -302,58 +344,58 @@ mod tests {
     #[test]
     fn describes_what_each_component_did() {
         let filter = "otelcol.processor.filter.a";
-        for (seen, hands_on, decides, what, text) in [
+        for (observation, forwards, decides, kind, text) in [
             (
-                seen("otelcol.receiver.otlp.a", 0, 3, None),
+                span_observation("otelcol.receiver.otlp.a", 0, 3, None),
                 true,
                 false,
                 FindingKind::Passed,
                 "received 3 spans",
             ),
             (
-                seen(filter, 1, 0, None),
+                span_observation(filter, 1, 0, None),
                 true,
                 false,
                 FindingKind::Lost,
                 "received 1 span and forwarded none",
             ),
             (
-                seen(filter, 3, 2, None),
+                span_observation(filter, 3, 2, None),
                 true,
                 false,
                 FindingKind::Lost,
                 "received 3 spans and forwarded 2",
             ),
             (
-                seen(filter, 3, 0, None),
+                span_observation(filter, 3, 0, None),
                 true,
                 true,
                 FindingKind::Passed,
                 "received 3 spans",
             ),
             (
-                seen("otelcol.connector.spanmetrics.a", 3, 0, None),
+                span_observation("otelcol.connector.spanmetrics.a", 3, 0, None),
                 true,
                 false,
                 FindingKind::Passed,
                 "received 3 spans",
             ),
             (
-                seen("b", 0, 0, Some("full")),
+                span_observation("b", 0, 0, Some("full")),
                 false,
                 false,
                 FindingKind::Lost,
                 "refused 1 span: full",
             ),
         ] {
-            let finding = observation(&seen, hands_on, decides);
-            assert_eq!((finding.what, &*finding.text), (what, text));
+            let finding = observation_finding(&observation, forwards, decides);
+            assert_eq!((finding.what, &*finding.text), (kind, text));
         }
     }
 
     #[test]
     fn spans_that_left_the_queue_without_an_outcome_are_unknown() {
-        let findings = outcomes(&seen("b", 3, 0, None), false);
+        let findings = outcome_findings(&span_observation("b", 3, 0, None), false);
         assert!(
             findings[0]
                 .text
@@ -367,19 +409,19 @@ mod tests {
         let trace = TraceHistory {
             since: UNIX_EPOCH,
             missed: 2,
-            observations: vec![seen("b", 3, 0, None)],
+            observations: vec![span_observation("b", 3, 0, None)],
             decisions: vec![(
                 "s".into(),
                 Some(SamplingDecision::Waits("waits".to_owned())),
             )],
         };
-        let owing = |component: &str| PendingSpans {
+        let pending = |component: &str| PendingSpans {
             component: component.to_owned(),
             spans: 3,
             since: UNIX_EPOCH,
         };
-        let owed = QueueSearchResult {
-            owing: vec![owing("b#x"), owing("s")],
+        let queued = QueueSearchResult {
+            owing: vec![pending("b#x"), pending("s")],
             is_whole: true,
         };
         let dead_lettered = DeadLettered {
@@ -388,12 +430,14 @@ mod tests {
             words: "too old".to_owned(),
             at: UNIX_EPOCH,
         };
-        let setbacks = [("b#x".to_owned(), "503".to_owned())];
-        let findings = describe(trace, Ok(owed), Ok(vec![dead_lettered]), &[], &setbacks);
-        let told: Vec<_> = findings
+        let failures = [("b#x".to_owned(), "503".to_owned())];
+
+        let findings = describe_trace(trace, Ok(queued), Ok(vec![dead_lettered]), &[], &failures);
+        let actual: Vec<_> = findings
             .iter()
             .map(|finding| (finding.what, &*finding.text))
             .collect();
+
         let expected = [
             (
                 FindingKind::Remark,
@@ -412,6 +456,6 @@ mod tests {
                 "stored 1 span as a dead letter after the destination rejected it: too old",
             ),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(actual, expected);
     }
 }

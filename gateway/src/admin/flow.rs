@@ -39,20 +39,23 @@ struct FlowRate {
 }
 
 /// Streams the rates of the components that are not in a module.
-pub(super) async fn outside(app: State<Arc<App>>, parameters: Query<FlowParameters>) -> Response {
-    watch(app, String::new(), parameters).await
+pub(super) async fn stream_root(
+    app: State<Arc<App>>,
+    parameters: Query<FlowParameters>,
+) -> Response {
+    stream_rates(app, String::new(), parameters).await
 }
 
 /// Streams the rates of the components of one module.
-pub(super) async fn inside(
+pub(super) async fn stream_module(
     app: State<Arc<App>>,
     Path(module): Path<String>,
     parameters: Query<FlowParameters>,
 ) -> Response {
-    watch(app, module, parameters).await
+    stream_rates(app, module, parameters).await
 }
 
-async fn watch(
+async fn stream_rates(
     State(app): State<Arc<App>>,
     module: String,
     Query(parameters): Query<FlowParameters>,
@@ -68,28 +71,37 @@ async fn watch(
         let reason = "Invalid window: must be an integer between 1 and 60\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
+
     let before = app.components().await;
-    let is_there = |view: &NodeView| view.modules.iter().any(|known| **known == *module);
-    if !module.is_empty() && !before.iter().any(is_there) {
+    let has_module = |view: &NodeView| view.modules.iter().any(|known| **known == *module);
+    if !module.is_empty() && !before.iter().any(has_module) {
         return (StatusCode::INTERNAL_SERVER_ERROR, "module not found\n").into_response();
     }
+
     let texts = stream::unfold(before, move |before| {
-        let (app, module) = (app.clone(), module.clone());
+        let app = app.clone();
+        let module = module.clone();
         async move {
             tokio::time::sleep(window).await;
             let after = app.components().await;
-            let flows = flows(&before, &after, &module, window);
+            let flows = flow_rates(&before, &after, &module, window);
             let text = serde_json::to_string(&flows).unwrap_or_default() + MARK;
             Some((Ok::<Bytes, Infallible>(text.into()), after))
         }
     });
-    let kind = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
-    (kind, Body::from_stream(texts)).into_response()
+
+    let content_type = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
+    (content_type, Body::from_stream(texts)).into_response()
 }
 
 /// Computes the rates between two snapshots. Items are counted at the receiving component, so its
 /// count is attributed to every component that sends to it.
-fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration) -> Vec<FlowRate> {
+fn flow_rates(
+    before: &[NodeView],
+    after: &[NodeView],
+    module: &str,
+    window: Duration,
+) -> Vec<FlowRate> {
     let taken_before = |view: &NodeView| {
         let old = before.iter().find(|old| old.id == view.id);
         old.map_or(view.taken, |old| old.taken)
@@ -101,6 +113,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
         (view, growth)
     });
     let growths: Vec<(&NodeView, Vec<u64>)> = growths.collect();
+
     let mut flows = Vec::new();
     for (view, own) in &growths {
         let sends_to =
@@ -110,9 +123,9 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
             let targets =
                 targets.map(|(target, growth)| (target.id.to_string(), growth[signal as usize]));
             let targets: Vec<(String, u64)> = targets.filter(|(_, items)| *items > 0).collect();
-            let handed_on = targets.iter().map(|(_, items)| *items).max();
+            let forwarded = targets.iter().map(|(_, items)| *items).max();
             // A component without outputs shows its input rate.
-            let count = handed_on.unwrap_or(if view.sends_to.is_empty() {
+            let count = forwarded.unwrap_or(if view.sends_to.is_empty() {
                 own[signal as usize]
             } else {
                 0
@@ -121,7 +134,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
                 flows.push(FlowRate {
                     component: view.id.to_string(),
                     rate: count as f64 / window.as_secs_f64(),
-                    kind: kind(&view.name, signal),
+                    kind: data_type_name(&view.name, signal),
                     targets: targets.into_iter().map(|(target, _)| target).collect(),
                 });
             }
@@ -131,7 +144,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
 }
 
 /// Returns Alloy's name for the type of data that a component emits.
-fn kind(name: &str, signal: Signal) -> &'static str {
+fn data_type_name(name: &str, signal: Signal) -> &'static str {
     match (name.starts_with("otelcol."), signal) {
         (true, Signal::Logs) => "otel_log",
         (true, Signal::Metrics) => "otel_metric",

@@ -55,7 +55,7 @@ pub(super) async fn watch(
     Path(id): Path<String>,
     Query(parameters): Query<LiveParameters>,
 ) -> Response {
-    let Some(share) = share(parameters.sample.as_deref()) else {
+    let Some(share) = parse_sample_ratio(parameters.sample.as_deref()) else {
         let reason = "Invalid sample probability: sampleProb must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
@@ -75,6 +75,7 @@ pub(super) async fn stream_component(
                       block\n";
         return refuse(StatusCode::FORBIDDEN, reason.to_owned());
     }
+
     let Some(port) = app.port(&id).await else {
         let detail = app.graph_of(&id).detail(&id).await;
         let reason = match detail.and_then(|detail| detail.view.modules.into_iter().next()) {
@@ -88,18 +89,21 @@ pub(super) async fn stream_component(
         };
         return refuse(StatusCode::NOT_FOUND, reason);
     };
+
     let Some(tap) = port.live() else {
         let reason = format!(
             "the component {id:?} does not support live debugging: no data flows through it\n"
         );
         return refuse(StatusCode::BAD_REQUEST, reason);
     };
-    let Some(place) = SubscriberSlot::acquire() else {
+
+    let Some(slot) = SubscriberSlot::acquire() else {
         let reason = format!(
             "the limit of {SUBSCRIBERS_MAX} live debugging sessions is reached; close one first\n"
         );
         return refuse(StatusCode::SERVICE_UNAVAILABLE, reason);
     };
+
     let live_subscriber = LiveSubscriber {
         app,
         id,
@@ -108,13 +112,17 @@ pub(super) async fn stream_component(
         text,
         pace: DecodingThrottle(Instant::now()),
         has_missed: false,
-        _place: place,
+        _slot: slot,
     };
-    let kind = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
-    (kind, Body::from_stream(live_subscriber.into_chunks())).into_response()
+    let content_type = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
+    (
+        content_type,
+        Body::from_stream(live_subscriber.into_chunks()),
+    )
+        .into_response()
 }
 
-pub(super) fn share(parameter: Option<&str>) -> Option<f64> {
+pub(super) fn parse_sample_ratio(parameter: Option<&str>) -> Option<f64> {
     let share = match parameter {
         None | Some("") => 1.0,
         Some(text) => text.parse().ok()?,
@@ -130,7 +138,7 @@ struct LiveSubscriber {
     text: fn(&Batch) -> String,
     pace: DecodingThrottle,
     has_missed: bool,
-    _place: SubscriberSlot,
+    _slot: SubscriberSlot,
 }
 
 impl LiveSubscriber {
@@ -156,12 +164,14 @@ impl LiveSubscriber {
                 batch = next => batch,
                 () = live.forbidden() => return None,
             };
+
             match batch {
                 Ok(batch) if rand::random::<f64>() < self.share => {
-                    let (text, begun) = (self.text, Instant::now());
+                    let text = self.text;
+                    let start = Instant::now();
                     let text = tokio::task::spawn_blocking(move || text(&batch));
                     let text = text.await.ok()?;
-                    self.pace.spend(begun, begun.elapsed());
+                    self.pace.spend(start, start.elapsed());
                     return Some(text.into());
                 }
                 Ok(_) => {}
@@ -187,8 +197,8 @@ impl LiveSubscriber {
 struct DecodingThrottle(Instant);
 
 impl DecodingThrottle {
-    fn spend(&mut self, begun: Instant, took: Duration) {
-        self.0 = self.0.max(begun) + took * DECODING_PARTS;
+    fn spend(&mut self, start: Instant, elapsed: Duration) {
+        self.0 = self.0.max(start) + elapsed * DECODING_PARTS;
     }
 
     /// Returns how long to wait before decoding the next batch.
@@ -223,8 +233,11 @@ mod tests {
 
     #[test]
     fn decoding_is_throttled_after_a_burst() {
-        let (start, each) = (Instant::now(), Duration::from_millis(1));
-        let (mut pace, mut now, mut batches) = (DecodingThrottle(start), start, 0);
+        let start = Instant::now();
+        let each = Duration::from_millis(1);
+        let mut pace = DecodingThrottle(start);
+        let mut now = start;
+        let mut batches = 0;
         while now < start + Duration::from_secs(64) {
             let pause = pace.pause(now);
             assert!(batches > 100 || pause.is_none(), "{batches}");
@@ -248,7 +261,7 @@ mod tests {
             (Some("NaN"), None),
             (Some("half"), None),
         ] {
-            assert_eq!(share(text), expected, "{text:?}");
+            assert_eq!(parse_sample_ratio(text), expected, "{text:?}");
         }
     }
 }

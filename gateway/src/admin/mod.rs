@@ -75,15 +75,16 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         has_pprof,
     } = options;
     let reloading = if csrf::may_reload_by_get(listen) {
-        get(reload).post(reload)
+        get(reload_config).post(reload_config)
     } else {
-        get(refuse_get).post(reload)
+        get(refuse_get).post(reload_config)
     };
     let access = Arc::new(auth::AccessPolicy {
         gate: app.services().admin_auth().clone(),
         listen,
         prefix: prefix.to_owned(),
     });
+
     let routes = match prefix {
         "" => alloy_api().merge(corten_api()),
         // The whole API is also served under the prefix, for clients that only know the URL of the
@@ -97,8 +98,8 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         } else {
             Router::new()
         })
-        .route("/-/ready", get(ready))
-        .route("/-/healthy", get(healthy))
+        .route("/-/ready", get(serve_readiness))
+        .route("/-/healthy", get(serve_health))
         .route("/-/reload", reloading)
         .route(
             "/-/support",
@@ -108,7 +109,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
                 get(refuse_support)
             },
         )
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(serve_metrics))
         .route("/api/v0/component/{*path}", get(serve_component_metrics))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
             let access = access.clone();
@@ -135,8 +136,8 @@ fn corten_api() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
-        .route("/api/v0/tenants", get(tenants::json))
-        .route("/api/v0/tenants.csv", get(tenants::csv))
+        .route("/api/v0/tenants", get(tenants::serve_json))
+        .route("/api/v0/tenants.csv", get(tenants::serve_csv))
         .route("/api/v0/queues", get(queue_operations::list))
         .route("/api/v0/queues/{operation}", post(queue_operations::change))
         .route("/api/v0/queues/pause", post(pause::pause))
@@ -150,22 +151,25 @@ fn alloy_api() -> Router<Arc<App>> {
         .route("/api/v0/web/components/{*id}", get(components::detail))
         .route("/api/v0/web/peers", get(cluster::peers))
         .route("/api/v0/web/debug/{*id}", get(live::watch))
-        .route("/api/v0/web/graph", get(flow::outside))
-        .route("/api/v0/web/graph/{*module}", get(flow::inside))
-        .route("/api/v0/web/modules/{*path}", get(components::of_module))
-        .route("/api/v0/web/remotecfg/components", get(components::remote))
+        .route("/api/v0/web/graph", get(flow::stream_root))
+        .route("/api/v0/web/graph/{*module}", get(flow::stream_module))
+        .route("/api/v0/web/modules/{*path}", get(components::list_module))
+        .route(
+            "/api/v0/web/remotecfg/components",
+            get(components::list_remote),
+        )
         .route(
             "/api/v0/web/remotecfg/components/{*id}",
             get(components::remote_detail),
         )
         .route(
             "/api/v0/web/remotecfg/modules/{*path}",
-            get(components::of_remote_module),
+            get(components::list_remote_module),
         )
 }
 
 /// Returns the URL of the web UI for a browser on this host.
-pub fn window(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
+pub fn ui_url(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
     let scheme = match app.services().admin_auth().encryption().config() {
         Some(_) => "https",
         None => "http",
@@ -177,7 +181,7 @@ pub fn window(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
     format!("{scheme}://{listen}{prefix}/")
 }
 
-async fn ready(State(app): State<Arc<App>>) -> Response {
+async fn serve_readiness(State(app): State<Arc<App>>) -> Response {
     match app.readiness().await {
         Ok(()) => (StatusCode::OK, "Corten is ready.\n").into_response(),
         Err(missing) => {
@@ -187,7 +191,7 @@ async fn ready(State(app): State<Arc<App>>) -> Response {
     }
 }
 
-async fn healthy(State(app): State<Arc<App>>) -> Response {
+async fn serve_health(State(app): State<Arc<App>>) -> Response {
     let views = app.engine().view().await;
     let ill = |view: &&crate::graph::NodeView| view.health.state >= HealthState::Unhealthy;
     let mut problems: Vec<String> = views
@@ -205,7 +209,7 @@ async fn healthy(State(app): State<Arc<App>>) -> Response {
     (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()
 }
 
-async fn reload(State(app): State<Arc<App>>) -> Response {
+async fn reload_config(State(app): State<Arc<App>>) -> Response {
     match app.reload().await {
         Ok(()) => {
             let text = match app.readiness().await {
@@ -233,7 +237,7 @@ async fn refuse_get() -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], reason).into_response()
 }
 
-async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+async fn serve_metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     let is_open = wants_open_metrics(accept.unwrap_or_default());
     match app.services().metrics().encode() {
@@ -250,14 +254,14 @@ async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
 /// Serves a component's own metrics endpoint.
 async fn serve_component_metrics(State(app): State<Arc<App>>, request: Request) -> Response {
     let metrics_endpoints = app.services().metrics_endpoints();
-    let Some(shown) = metrics_endpoints.scrape(request.uri(), request.headers()) else {
+    let Some(scrape) = metrics_endpoints.scrape(request.uri(), request.headers()) else {
         return (
             StatusCode::NOT_FOUND,
             "no component exposes metrics at this path\n",
         )
             .into_response();
     };
-    match shown.await {
+    match scrape.await {
         Ok(serve_component_metrics) => (
             [(CONTENT_TYPE, serve_component_metrics.content_type)],
             serve_component_metrics.body,

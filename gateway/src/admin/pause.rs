@@ -11,7 +11,7 @@ use axum::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::pages::owner;
+use super::pages::component_id;
 use crate::app::App;
 
 /// Query parameters that select a destination.
@@ -41,42 +41,47 @@ impl IntoResponse for PauseError {
 /// `POST /api/v0/queues/pause`
 pub(super) async fn pause(
     State(app): State<Arc<App>>,
-    Query(choice): Query<PauseQuery>,
+    Query(query): Query<PauseQuery>,
 ) -> Result<Response, PauseError> {
-    change(&app, &choice, PauseAction::Pause).await?;
-    Ok(Json(json!({ "paused": choice.component })).into_response())
+    apply_action(&app, &query, PauseAction::Pause).await?;
+    Ok(Json(json!({ "paused": query.component })).into_response())
 }
 
 /// `POST /api/v0/queues/resume`
 pub(super) async fn resume(
     State(app): State<Arc<App>>,
-    Query(choice): Query<PauseQuery>,
+    Query(query): Query<PauseQuery>,
 ) -> Result<Response, PauseError> {
-    change(&app, &choice, PauseAction::Resume).await?;
-    Ok(Json(json!({ "resumed": choice.component })).into_response())
+    apply_action(&app, &query, PauseAction::Resume).await?;
+    Ok(Json(json!({ "resumed": query.component })).into_response())
 }
 
 /// Pauses or resumes the selected destination.
-pub(super) async fn change(
+pub(super) async fn apply_action(
     app: &App,
-    choice: &PauseQuery,
-    deed: PauseAction,
+    query: &PauseQuery,
+    action: PauseAction,
 ) -> Result<(), PauseError> {
-    let (ledger, name) = (app.services().ledger().clone(), choice.component.clone());
-    let known: Vec<String> = match deed {
-        PauseAction::Pause => destinations(app).await,
+    let ledger = app.services().ledger().clone();
+    let name = query.component.clone();
+    let known: Vec<String> = match action {
+        PauseAction::Pause => pausable_destinations(app).await,
         // This includes destinations that were removed from the configuration.
-        PauseAction::Resume => ledger.halted().all().map(|halt| halt.name).collect(),
+        PauseAction::Resume => ledger
+            .paused_queues()
+            .all()
+            .map(|pause| pause.name)
+            .collect(),
     };
-    let is_meant = |known: &String| *known == name || owner(known) == name;
-    if !known.iter().any(is_meant) {
+    let is_selected = |known: &String| *known == name || component_id(known) == name;
+    if !known.iter().any(is_selected) {
         let names = if known.is_empty() {
             "no destination has a queue yet".to_owned()
         } else {
             format!("choose one of: {}", known.join(", "))
         };
-        let component = owner(&name);
-        let sentence = match deed {
+        let component = component_id(&name);
+        let message = match action {
             PauseAction::Pause => format!(
                 "unknown destination {name:?}: it has no queue, and a queue is only created when the first data arrives; {names}"
             ),
@@ -86,18 +91,20 @@ pub(super) async fn change(
             }
             PauseAction::Resume => format!("{name} is not paused; {names}"),
         };
-        return Err(PauseError(StatusCode::NOT_FOUND, sentence));
+        return Err(PauseError(StatusCode::NOT_FOUND, message));
     }
+
     let component = name.clone();
-    let changed = tokio::task::spawn_blocking(move || match deed {
-        PauseAction::Pause => ledger.halt(&name),
+    let changed = tokio::task::spawn_blocking(move || match action {
+        PauseAction::Pause => ledger.pause(&name),
         PauseAction::Resume => ledger.resume(&name),
     });
     let changed = changed.await.map_err(|error| error.to_string());
     changed
         .and_then(|changed| changed.map_err(|error| error.to_string()))
         .map_err(|reason| PauseError(StatusCode::SERVICE_UNAVAILABLE, reason))?;
-    match deed {
+
+    match action {
         PauseAction::Pause => tracing::warn!(component, "delivery was paused by an operator"),
         PauseAction::Resume => tracing::info!(component, "delivery was resumed by an operator"),
     }
@@ -106,7 +113,7 @@ pub(super) async fn change(
 
 /// Returns the destinations that can be paused: those with a queue, except components that queue
 /// data for their own processing.
-pub(super) async fn destinations(app: &App) -> Vec<String> {
+pub(super) async fn pausable_destinations(app: &App) -> Vec<String> {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts().into_iter();
     let queues = accounts.filter(|account| account.owed.is_some());
@@ -116,7 +123,7 @@ pub(super) async fn destinations(app: &App) -> Vec<String> {
         let id = name.split('#').next();
         !views
             .iter()
-            .any(|view| view.hands_on && Some(&*view.id) == id)
+            .any(|view| view.forwards_data && Some(&*view.id) == id)
     });
     names
 }

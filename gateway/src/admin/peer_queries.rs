@@ -71,7 +71,7 @@ pub(super) struct PeerResponses<T> {
 }
 
 /// Responds to queries from other members until the returned guard is dropped.
-pub(super) fn open(app: &Arc<App>) -> HandlerGuard {
+pub(super) fn register_handler(app: &Arc<App>) -> HandlerGuard {
     let handler = Arc::new(PeerQueryHandler(Arc::downgrade(app)));
     app.services().cluster().register_handler(HANDLER, handler)
 }
@@ -79,25 +79,28 @@ pub(super) fn open(app: &Arc<App>) -> HandlerGuard {
 /// Queries all members, including this one.
 pub(super) async fn query_all<T: DeserializeOwned>(
     app: &App,
-    question: &PeerQuery,
+    query: &PeerQuery,
 ) -> PeerResponses<T> {
     let cluster_status = app.services().cluster().status();
     let peers = cluster_status
         .map(|cluster_status| cluster_status.peers)
         .unwrap_or_default();
     let others = peers.iter().filter(|peer| !peer.is_self);
-    let asked = others.map(|peer| async move {
-        let answer = send(app, &peer.name, question).await;
-        (peer.name.clone(), answer)
+    let requests = others.map(|peer| async move {
+        let response = query_member(app, &peer.name, query).await;
+        (peer.name.clone(), response)
     });
+
     let me = peers.iter().find(|peer| peer.is_self);
     let me = me.map(|peer| peer.name.clone()).unwrap_or_default();
-    let own = async { (me, Some(answer(app, question).await)) };
-    let (own, others) = futures::join!(own, join_all(asked));
-    let (mut given, mut silent) = (BTreeMap::new(), Vec::new());
+    let own = async { (me, Some(respond_locally(app, query).await)) };
+    let (own, others) = futures::join!(own, join_all(requests));
+
+    let mut given = BTreeMap::new();
+    let mut silent = Vec::new();
     for (name, text) in others.into_iter().chain([own]) {
         match text.and_then(|text| serde_json::from_str(&text).ok()) {
-            Some(answer) => drop(given.insert(name, answer)),
+            Some(response) => drop(given.insert(name, response)),
             None => silent.push(name),
         }
     }
@@ -107,27 +110,28 @@ pub(super) async fn query_all<T: DeserializeOwned>(
 /// Queries the members that a page has selected, and records those that did not respond.
 pub(super) async fn query_selected<T: DeserializeOwned>(
     app: &App,
-    question: &PeerQuery,
+    query: &PeerQuery,
     selection: &mut ui::PageSelection,
 ) -> BTreeMap<String, T> {
     let cluster_status = app.services().cluster().status();
     let (peers, missing) = cluster_status
-        .map(|it| (it.peers, it.missing))
+        .map(|status| (status.peers, status.missing))
         .unwrap_or_default();
     selection.members = peers.iter().map(|peer| peer.name.clone()).collect();
     let Some(peer) = peers
         .iter()
         .find(|peer| Some(&peer.name) == selection.node.as_ref())
     else {
-        let PeerResponses { given, silent } = query_all(app, question).await;
+        let PeerResponses { given, silent } = query_all(app, query).await;
         selection.node = None;
         selection.unreachable = [silent, missing].concat();
         return given;
     };
+
     let text = if peer.is_self {
-        Some(answer(app, question).await)
+        Some(respond_locally(app, query).await)
     } else {
-        send(app, &peer.name, question).await
+        query_member(app, &peer.name, query).await
     };
     let response = text.and_then(|text| serde_json::from_str(&text).ok());
     if response.is_none() {
@@ -140,7 +144,7 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
 }
 
 /// Queries one other member, and returns its response as JSON.
-pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
+pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> Option<String> {
     let peer_request = PeerRequest {
         component: HANDLER.to_owned(),
         signal: crate::batch::Signal::Logs,
@@ -148,20 +152,20 @@ pub(super) async fn send(app: &App, member: &str, question: &PeerQuery) -> Optio
         metadata: RequestMetadata::default(),
         client: None,
         ring: None,
-        body: serde_json::to_vec(question).ok()?.into(),
+        body: serde_json::to_vec(query).ok()?.into(),
     };
     match app.services().cluster().send(member, peer_request).await {
-        Ok(taken) => taken.message,
-        Err(why) => {
-            tracing::debug!(member, "member did not respond to a query: {why:?}");
+        Ok(ack) => ack.message,
+        Err(error) => {
+            tracing::debug!(member, "member did not respond to a query: {error:?}");
             None
         }
     }
 }
 
 /// Returns this node's response as JSON.
-async fn answer(app: &App, question: &PeerQuery) -> String {
-    let answer = match question {
+async fn respond_locally(app: &App, query: &PeerQuery) -> String {
+    let response = match query {
         PeerQuery::Cost { seconds, order } => {
             serde_json::to_string(&super::pages::node_cost(app, *seconds, *order))
         }
@@ -170,18 +174,18 @@ async fn answer(app: &App, question: &PeerQuery) -> String {
             serde_json::to_string(&super::pages::node_pipeline(app, module).await)
         }
         PeerQuery::Queues => serde_json::to_string(&super::pages::node_queues(app)),
-        PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
-        PeerQuery::Usage(first) => serde_json::to_string(&UsagePage::of(app, first)),
+        PeerQuery::Tenant(name) => serde_json::to_string(&tenant_counts(app, name)),
+        PeerQuery::Usage(first) => serde_json::to_string(&UsagePage::starting_at(app, first)),
         PeerQuery::Trace(id) => match trace_id(id) {
-            Some(id) => serde_json::to_string(&findings::of(app, &id).await),
+            Some(id) => serde_json::to_string(&findings::collect_findings(app, &id).await),
             None => return String::new(),
         },
     };
-    answer.unwrap_or_default()
+    response.unwrap_or_default()
 }
 
-fn holding(app: &App, tenant: &str) -> TenantCounts {
-    let mut holding = TenantCounts::default();
+fn tenant_counts(app: &App, tenant: &str) -> TenantCounts {
+    let mut counts = TenantCounts::default();
     for account in app.services().ledger().accounts() {
         if account.tenant != tenant {
             continue;
@@ -189,29 +193,29 @@ fn holding(app: &App, tenant: &str) -> TenantCounts {
         if !account.is_destination() {
             // Items that a processor drops also count as accepted by it, although they did not come
             // from a client.
-            holding.taken += account.accepted.saturating_sub(account.lost());
+            counts.taken += account.accepted.saturating_sub(account.lost());
         }
-        if let Some(owed) = &account.owed {
-            holding.queued += owed.items;
-            holding.bytes += owed.bytes;
+        if let Some(backlog) = &account.owed {
+            counts.queued += backlog.items;
+            counts.bytes += backlog.bytes;
         }
     }
-    holding
+    counts
 }
 
 /// Handles queries from other members.
 struct PeerQueryHandler(Weak<App>);
 
 impl PeerQueryHandler {
-    async fn read(&self, question: &Bytes) -> Result<PeerAck, Refusal> {
-        let question = serde_json::from_slice(question)
+    async fn read(&self, query: &Bytes) -> Result<PeerAck, Refusal> {
+        let query = serde_json::from_slice(query)
             .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
         let app = self.0.upgrade();
         let app =
             app.ok_or_else(|| Refusal::unavailable("stopping", "this node is shutting down"))?;
         Ok(PeerAck {
             rejected: 0,
-            message: Some(answer(&app, &question).await),
+            message: Some(respond_locally(&app, &query).await),
         })
     }
 }

@@ -46,13 +46,13 @@ static BUSY: Mutex<()> = Mutex::const_new(());
 /// Returns the routes. Like `/metrics`, they are not under the UI prefix.
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
-        .route("/debug/pprof/", get(index))
-        .route("/debug/pprof/profile", get(profile))
-        .route("/debug/pprof/heap", get(heap))
-        .route("/debug/pprof/allocs", get(heap))
+        .route("/debug/pprof/", get(serve_index))
+        .route("/debug/pprof/profile", get(serve_cpu_profile))
+        .route("/debug/pprof/heap", get(serve_heap_profile))
+        .route("/debug/pprof/allocs", get(serve_heap_profile))
 }
 
-async fn index() -> Html<&'static str> {
+async fn serve_index() -> Html<&'static str> {
     Html(INDEX)
 }
 
@@ -70,9 +70,9 @@ impl Drop for CancelOnDrop {
     }
 }
 
-async fn profile(Query(wanted): Query<ProfileParameters>) -> Response {
+async fn serve_cpu_profile(Query(parameters): Query<ProfileParameters>) -> Response {
     // As in Go, an invalid number means the default.
-    let seconds = wanted.seconds.and_then(|text| text.parse().ok());
+    let seconds = parameters.seconds.and_then(|text| text.parse().ok());
     let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS);
     if seconds > SECONDS_MAX {
         let text = format!("seconds must be at most {SECONDS_MAX}\n");
@@ -82,30 +82,31 @@ async fn profile(Query(wanted): Query<ProfileParameters>) -> Response {
         let text = "another profile is in progress; retry when it has finished\n";
         return (StatusCode::CONFLICT, text).into_response();
     };
+
     let is_wanted = Arc::new(AtomicBool::new(true));
     let _waiting = CancelOnDrop(is_wanted.clone());
-    let taking = tokio::task::spawn_blocking(move || {
+    let profiling = tokio::task::spawn_blocking(move || {
         // Held until profiling ends, even if the client disconnects.
         let _busy = busy;
         let duration = Duration::from_secs(seconds);
         App::profile(duration, || is_wanted.load(Ordering::Relaxed))
     });
-    match taking.await.unwrap_or_else(|error| Err(error.into())) {
-        Ok(profile) => compressed(&profile),
-        Err(why) => (StatusCode::NOT_IMPLEMENTED, format!("{why}\n")).into_response(),
+    match profiling.await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(profile) => compressed_response(&profile),
+        Err(error) => (StatusCode::NOT_IMPLEMENTED, format!("{error}\n")).into_response(),
     }
 }
 
 /// Responds with a gzip-compressed profile, as Go does.
-fn compressed(profile: &[u8]) -> Response {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-    match packer.write_all(profile).and_then(|()| packer.finish()) {
-        Ok(compressed) => attachment(compressed),
+fn compressed_response(profile: &[u8]) -> Response {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    match encoder.write_all(profile).and_then(|()| encoder.finish()) {
+        Ok(compressed) => attachment_response(compressed),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
-fn attachment(compressed: Vec<u8>) -> Response {
+fn attachment_response(compressed: Vec<u8>) -> Response {
     let headers = [
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_DISPOSITION, "attachment; filename=\"profile\""),
@@ -114,7 +115,7 @@ fn attachment(compressed: Vec<u8>) -> Response {
 }
 
 /// Serves the allocator's samples of memory in use and of allocations.
-async fn heap() -> Response {
+async fn serve_heap_profile() -> Response {
     let rate = env::var(PPROF_SAMPLE_RATE_ENV).ok();
     if rate
         .and_then(|rate| rate.parse::<NonZeroUsize>().ok())
@@ -127,10 +128,11 @@ async fn heap() -> Response {
         );
         return (StatusCode::NOT_IMPLEMENTED, text).into_response();
     }
+
     // Symbolization reads the executable.
-    let made = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
-    match made.unwrap_or_else(|error| Err(error.into())) {
-        Ok(compressed) => attachment(compressed),
-        Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")).into_response(),
+    let generated = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
+    match generated.unwrap_or_else(|error| Err(error.into())) {
+        Ok(compressed) => attachment_response(compressed),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
 }

@@ -108,7 +108,8 @@ impl QueueQuery {
         app: &App,
         name: &str,
     ) -> Result<Vec<QueueContents>, QueueApiError> {
-        let (selector, operation) = (self.selector()?, self.operation(name)?);
+        let selector = self.selector()?;
+        let operation = self.operation(name)?;
         let admin = QueueAdmin::new(app.services());
         if !self.confirm {
             return Ok(admin.plan(&selector, &operation).await?);

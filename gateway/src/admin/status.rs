@@ -37,21 +37,22 @@ pub(super) async fn status(
     } else {
         (pages::overview(&app).await, pages::node_queues(&app))
     };
-    let (mut status, now) = (describe(&overview), SystemTime::now());
+    let mut status = overview_json(&overview);
+    let now = SystemTime::now();
     status["cluster"] = query.cluster.into();
     status["unreachable"] = selection.unreachable.into();
-    status["queues"] = queues.iter().map(|row| queue(row, now)).collect();
+    status["queues"] = queues.iter().map(|row| queue_json(row, now)).collect();
     Json(status)
 }
 
-fn queue(queue: &QueueRow, now: SystemTime) -> Value {
+fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
     let seconds_between =
         |from: SystemTime, to: SystemTime| to.duration_since(from).unwrap_or_default().as_secs();
-    let setback = queue.setback.as_ref().map(|setback| {
+    let failure = queue.setback.as_ref().map(|failure| {
         json!({
-            "message": setback.message,
-            "since": setback.since.map(seconds),
-            "retryInSeconds": seconds_between(now, setback.again),
+            "message": failure.message,
+            "since": failure.since.map(unix_seconds),
+            "retryInSeconds": seconds_between(now, failure.again),
         })
     });
     json!({
@@ -63,16 +64,16 @@ fn queue(queue: &QueueRow, now: SystemTime) -> Value {
         "bytesPerSecond": queue.bytes_rate,
         "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
         "paused": queue.paused.is_some(),
-        "setback": setback,
+        "setback": failure,
     })
 }
 
-fn describe(overview: &OverviewPage) -> Value {
-    let (state, sentence) = overview.sentence();
+fn overview_json(overview: &OverviewPage) -> Value {
+    let (state, summary) = overview.sentence();
     let targets = overview
         .targets_down
         .iter()
-        .map(problem)
+        .map(problem_json)
         .map(|mut problem| {
             problem["targetDown"] = true.into();
             problem
@@ -82,16 +83,17 @@ fn describe(overview: &OverviewPage) -> Value {
         .iter()
         .chain(&overview.pipeline_problems)
         .chain(&overview.refusals)
-        .map(problem)
+        .map(problem_json)
         .chain(targets)
         .collect();
+
     let mut status = json!({
         "state": state.word(),
-        "summary": sentence,
+        "summary": summary,
         "components": overview.components,
         "problems": problems,
-        "signals": overview.flows.iter().map(|flow| signal(flow, &overview.accounts)).collect::<Vec<_>>(),
-        "destinations": overview.accounts.iter().map(destination).collect::<Vec<_>>(),
+        "signals": overview.flows.iter().map(|flow| signal_json(flow, &overview.accounts)).collect::<Vec<_>>(),
+        "destinations": overview.accounts.iter().map(destination_json).collect::<Vec<_>>(),
         "disk": {
             "queuedBytes": overview.room.owed,
             "freeBytes": overview.room.free,
@@ -106,18 +108,18 @@ fn describe(overview: &OverviewPage) -> Value {
     status
 }
 
-fn problem(problem: &HealthProblem) -> Value {
+fn problem_json(problem: &HealthProblem) -> Value {
     json!({
         "state": problem.state.word(),
         "component": problem.component,
         "message": problem.message,
-        "since": problem.since.map(seconds),
+        "since": problem.since.map(unix_seconds),
     })
 }
 
 /// Rates are in items per second. `queued` is the current number of items, which the flow's last
 /// sample would lag behind.
-fn signal(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
+fn signal_json(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
     let accounts = accounts
         .iter()
         .filter(|account| account.signal == flow.signal);
@@ -133,7 +135,7 @@ fn signal(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
     })
 }
 
-fn destination(account: &DestinationAccount) -> Value {
+fn destination_json(account: &DestinationAccount) -> Value {
     let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect::<BTreeMap<_, _>>();
     json!({
         "destination": account.destination,
@@ -147,7 +149,7 @@ fn destination(account: &DestinationAccount) -> Value {
 }
 
 /// Converts a time to Unix seconds.
-fn seconds(time: SystemTime) -> u64 {
+fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs())
 }

@@ -58,30 +58,32 @@ pub(super) async fn bundle(
         let reason = "duration must be a number of seconds from 1 to 60\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
+
     let _turn = TURN.lock().await;
     let metrics = || app.services().metrics().encode().unwrap_or_default();
     let start = metrics();
     tokio::time::sleep(duration).await;
     let files = [
-        ("metadata.yaml", metadata()),
-        ("flags.txt", flags()),
+        ("metadata.yaml", build_metadata()),
+        ("flags.txt", format_flags()),
         (
             "components.json",
-            pretty(&components::everything(&app).await),
+            pretty_json(&components::describe_all(&app).await),
         ),
         (
             "cluster.json",
-            pretty(&json!(app.services().cluster().status())),
+            pretty_json(&json!(app.services().cluster().status())),
         ),
-        ("dead-letters.json", pretty(&dead_letters(&app).await)),
+        ("dead-letters.json", pretty_json(&dead_letters(&app).await)),
         ("metrics-sample-start.txt", start),
         ("metrics-sample-end.txt", metrics()),
     ];
-    match pack(&files) {
-        Ok(packed) => {
-            let kind = (CONTENT_TYPE, "application/zip".to_owned());
+
+    match zip_files(&files) {
+        Ok(archive) => {
+            let content_type = (CONTENT_TYPE, "application/zip".to_owned());
             let name = format!("attachment; filename=\"{DIRECTORY}.zip\"");
-            ([kind, (CONTENT_DISPOSITION, name)], packed).into_response()
+            ([content_type, (CONTENT_DISPOSITION, name)], archive).into_response()
         }
         Err(error) => {
             let reason = format!("failed to create the support bundle: {error}\n");
@@ -91,8 +93,9 @@ pub(super) async fn bundle(
 }
 
 /// Returns build information in Alloy's format.
-fn metadata() -> String {
-    let (version, system) = (env!("CARGO_PKG_VERSION"), std::env::consts::OS);
+fn build_metadata() -> String {
+    let version = env!("CARGO_PKG_VERSION");
+    let system = std::env::consts::OS;
     let architecture = std::env::consts::ARCH;
     format!("build_version: {version}\nos: {system}\narchitecture: {architecture}\n")
 }
@@ -108,7 +111,7 @@ pub(crate) fn hide_inline_settings(previous: &str, argument: &str) -> String {
 }
 
 /// Returns the command-line arguments.
-fn flags() -> String {
+fn format_flags() -> String {
     std::env::args().zip(std::env::args().skip(1)).fold(
         String::new(),
         |mut text, (previous, flag)| {
@@ -122,31 +125,31 @@ fn flags() -> String {
 /// Lists the newest dead letters without their payloads.
 async fn dead_letters(app: &App) -> Json {
     let letters = DeadLetters::new(app.services().wal().clone());
-    let kept = letters
+    let listed = letters
         .list(&DeadLetterSelection::default())
         .await
         .unwrap_or_default();
-    let mut shown = Vec::new();
-    for kept in kept {
-        let letters = kept.letters.iter();
-        shown.extend(letters.map(|letter| letter.to_json(&kept.component, false)));
+    let mut entries = Vec::new();
+    for destination in listed {
+        let letters = destination.letters.iter();
+        entries.extend(letters.map(|letter| letter.to_json(&destination.component, false)));
     }
-    let mut all = Json::Array(shown);
+    let mut all = Json::Array(entries);
     redact::json(&mut all);
     all
 }
 
-fn pretty(value: &Json) -> String {
+fn pretty_json(value: &Json) -> String {
     format!("{value:#}\n")
 }
 
-fn pack(files: &[(&str, String)]) -> zip::result::ZipResult<Vec<u8>> {
-    let mut packer = ZipWriter::new(Cursor::new(Vec::new()));
+fn zip_files(files: &[(&str, String)]) -> zip::result::ZipResult<Vec<u8>> {
+    let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, text) in files {
-        packer.start_file(format!("{DIRECTORY}/{name}"), SimpleFileOptions::default())?;
-        packer.write_all(text.as_bytes())?;
+        writer.start_file(format!("{DIRECTORY}/{name}"), SimpleFileOptions::default())?;
+        writer.write_all(text.as_bytes())?;
     }
-    Ok(packer.finish()?.into_inner())
+    Ok(writer.finish()?.into_inner())
 }
 
 #[cfg(test)]
@@ -158,7 +161,7 @@ mod tests {
     #[test]
     fn archive_contains_all_files() {
         let files = [("a.txt", "first".repeat(100)), ("b.json", "{}".to_owned())];
-        let packed = pack(&files).unwrap();
+        let packed = zip_files(&files).unwrap();
         let mut archive = zip::ZipArchive::new(Cursor::new(packed)).unwrap();
         for (name, expected) in files {
             let mut text = String::new();

@@ -32,7 +32,7 @@ pub(super) struct UsagePage {
 }
 
 impl UsagePage {
-    pub(super) fn of(app: &App, first: &str) -> Self {
+    pub(super) fn starting_at(app: &App, first: &str) -> Self {
         let mut rest = app
             .services()
             .tenants()
@@ -94,7 +94,9 @@ impl ClusterUsage {
         ])?;
         for (name, usage) in &self.tenants {
             writer.write_field(as_text(name))?;
-            let accepted = usage.by_signal().map(|(_, of)| [of.bytes, of.items]);
+            let accepted = usage
+                .by_signal()
+                .map(|(_, signal_usage)| [signal_usage.bytes, signal_usage.items]);
             let counts = accepted.into_iter().flatten().chain([
                 usage.active_series,
                 usage.peak_series,
@@ -111,9 +113,10 @@ impl ClusterUsage {
 }
 
 async fn usage_of(app: &App, member: &str) -> Option<Vec<(String, TenantUsage)>> {
-    let (mut tenants, mut next) = (Vec::new(), Some(String::new()));
+    let mut tenants = Vec::new();
+    let mut next = Some(String::new());
     while let Some(first) = next {
-        let response = peer_queries::send(app, member, &PeerQuery::Usage(first)).await?;
+        let response = peer_queries::query_member(app, member, &PeerQuery::Usage(first)).await?;
         let page: UsagePage = serde_json::from_str(&response).ok()?;
         tenants.extend(page.tenants);
         next = page.next;
@@ -149,12 +152,12 @@ fn as_text(name: &str) -> String {
     }
 }
 
-pub(super) async fn json(State(app): State<Arc<App>>) -> Json<ClusterUsage> {
+pub(super) async fn serve_json(State(app): State<Arc<App>>) -> Json<ClusterUsage> {
     Json(ClusterUsage::collect(&app).await)
 }
 
 /// A CSV file cannot say that it is incomplete, so it is refused while a member is unreachable.
-pub(super) async fn csv(State(app): State<Arc<App>>) -> Response {
+pub(super) async fn serve_csv(State(app): State<Arc<App>>) -> Response {
     let usage = ClusterUsage::collect(&app).await;
     if !usage.unreachable_nodes.is_empty() {
         let message = format!(

@@ -54,14 +54,14 @@ pub struct TrialDiagnostic {
 ///
 /// # Errors
 /// If the process fails or times out.
-pub(super) async fn attempt(
+pub(super) async fn run_trial(
     task: &TrialRequest,
     environment: BTreeMap<String, String>,
 ) -> Result<TrialResult, CommandError> {
-    let _place = TRIAL_SLOT.acquire().await?;
-    let program = std::env::current_exe()?;
-    let question = serde_json::to_vec(task)?;
-    let mut process = Command::new(program)
+    let _permit = TRIAL_SLOT.acquire().await?;
+    let executable = std::env::current_exe()?;
+    let request = serde_json::to_vec(task)?;
+    let mut process = Command::new(executable)
         .arg("rehearse")
         .env_clear()
         .envs(environment)
@@ -73,14 +73,15 @@ pub(super) async fn attempt(
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("failed to start the trial process: {error}"))?;
-    let answered = async {
+
+    let completed = async {
         if let Some(mut input) = process.stdin.take() {
             // If the process has already exited, its stderr has the reason.
-            let _ = input.write_all(&question).await;
+            let _ = input.write_all(&request).await;
         }
         process.wait_with_output().await
     };
-    let output = match timeout(TIMEOUT, answered).await {
+    let output = match timeout(TIMEOUT, completed).await {
         Ok(output) => output?,
         Err(_) => {
             return Err(format!(
@@ -90,9 +91,10 @@ pub(super) async fn attempt(
             .into());
         }
     };
+
     serde_json::from_slice(&output.stdout).map_err(|_| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        match said.lines().last() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        match stderr.lines().last() {
             Some(last) => format!("the trial process failed: {last}").into(),
             None => format!("the trial process failed: {}", output.status).into(),
         }

@@ -20,7 +20,7 @@ struct AlloyBlock {
     attributes: Vec<&'static str>,
 }
 
-fn rows(component: &str) -> impl Iterator<Item = AlloyBlock> {
+fn alloy_blocks(component: &str) -> impl Iterator<Item = AlloyBlock> {
     TABLE.lines().filter_map(move |line| {
         let mut words = line.split(' ');
         if words.next() != Some(component) {
@@ -38,21 +38,21 @@ fn rows(component: &str) -> impl Iterator<Item = AlloyBlock> {
 /// Lists the arguments and blocks that Alloy supports for this component and Corten does not, such
 /// as `client > tls`. Returns `None` if the component is not in the table.
 pub fn missing(definition: &Definition) -> Option<Vec<String>> {
-    let mut rows = rows(definition.name).peekable();
+    let mut rows = alloy_blocks(definition.name).peekable();
     rows.peek()?;
     let mut missing = Vec::new();
     for AlloyBlock { path, attributes } in rows {
-        match descend((definition.arguments)(), &path) {
+        match nested_schema((definition.arguments)(), &path) {
             Some(schema) => {
                 let unknown = |name: &&str| schema.field(name).is_none();
                 let unknown = attributes.into_iter().filter(unknown);
-                missing.extend(unknown.map(|name| join(&path, name)));
+                missing.extend(unknown.map(|name| join_path(&path, name)));
             }
             // Report only the outermost missing block, not its contents.
             None => {
                 let (last, above) = path.split_last()?;
-                if descend((definition.arguments)(), above).is_some() {
-                    missing.push(join(above, last));
+                if nested_schema((definition.arguments)(), above).is_some() {
+                    missing.push(join_path(above, last));
                 }
             }
         }
@@ -60,13 +60,13 @@ pub fn missing(definition: &Definition) -> Option<Vec<String>> {
     Some(missing)
 }
 
-fn join(path: &[&str], name: &str) -> String {
+fn join_path(path: &[&str], name: &str) -> String {
     let mut steps = path.to_vec();
     steps.push(name);
     steps.join(" > ")
 }
 
-fn descend(schema: &'static Schema, path: &[&str]) -> Option<&'static Schema> {
+fn nested_schema(schema: &'static Schema, path: &[&str]) -> Option<&'static Schema> {
     path.iter()
         .try_fold(schema, |schema, name| match &schema.field(name)?.kind {
             FieldKind::Block { schema, .. } => Some(schema()),
@@ -80,53 +80,63 @@ pub fn annotate(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
     if diagnostics.is_empty() {
         return diagnostics;
     }
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     for source in files {
         let (file, _) = syntax::parse(source);
-        components(source, &file.body, &mut places);
+        collect_unsupported(source, &file.body, &mut locations);
     }
-    let noted = |mut found: Diagnostic| {
-        let here =
-            |(file, span): &(&SourceFile, Span)| found.file.same(file) && found.span == *span;
-        if found.message.starts_with("unknown ") && places.iter().any(here) {
-            found.notes =
+    let with_note = |mut diagnostic: Diagnostic| {
+        let is_at = |(file, span): &(&SourceFile, Span)| {
+            diagnostic.file.same(file) && diagnostic.span == *span
+        };
+        if diagnostic.message.starts_with("unknown ") && locations.iter().any(is_at) {
+            diagnostic.notes =
                 vec!["note: this setting exists in Alloy; Corten does not have it yet".to_owned()];
         }
-        found
+        diagnostic
     };
-    diagnostics.into_iter().map(noted).collect()
+    diagnostics.into_iter().map(with_note).collect()
 }
 
-fn components<'f>(source: &'f SourceFile, body: &Body, places: &mut Vec<(&'f SourceFile, Span)>) {
+fn collect_unsupported<'f>(
+    source: &'f SourceFile,
+    body: &Body,
+    locations: &mut Vec<(&'f SourceFile, Span)>,
+) {
     for block in body.blocks() {
         let name = block.name.dotted();
         if NESTING.contains(&name.as_str()) {
-            components(source, &block.body, places);
+            collect_unsupported(source, &block.body, locations);
         } else if let Some(definition) = REGISTRY.definition(&name) {
-            let rows: Vec<AlloyBlock> = rows(&name).collect();
-            let unknown = unknown(
+            let rows: Vec<AlloyBlock> = alloy_blocks(&name).collect();
+            let unknown = unsupported_spans(
                 &block.body,
                 (definition.arguments)(),
                 &rows,
                 &mut Vec::new(),
             );
-            places.extend(unknown.into_iter().map(|span| (source, span)));
+            locations.extend(unknown.into_iter().map(|span| (source, span)));
         }
     }
 }
 
 /// Finds the names in a body that are valid in Alloy but missing from the schema.
-fn unknown(body: &Body, schema: &Schema, rows: &[AlloyBlock], path: &mut Vec<String>) -> Vec<Span> {
-    let mut found = Vec::new();
+fn unsupported_spans(
+    body: &Body,
+    schema: &Schema,
+    rows: &[AlloyBlock],
+    path: &mut Vec<String>,
+) -> Vec<Span> {
+    let mut spans = Vec::new();
     for statement in &body.statements {
         match statement {
             Statement::Attribute(attribute) => {
                 let name = &attribute.name;
-                let here = rows.iter().filter(|row| row.path.iter().eq(path.iter()));
+                let block_rows = rows.iter().filter(|row| row.path.iter().eq(path.iter()));
                 let is_known = schema.field(&name.text).is_some();
-                let mut there = here.flat_map(|row| &row.attributes);
-                if !is_known && there.any(|other| *other == name.text) {
-                    found.push(name.span);
+                let mut alloy_attributes = block_rows.flat_map(|row| &row.attributes);
+                if !is_known && alloy_attributes.any(|other| *other == name.text) {
+                    spans.push(name.span);
                 }
             }
             Statement::Block(block) => {
@@ -134,12 +144,12 @@ fn unknown(body: &Body, schema: &Schema, rows: &[AlloyBlock], path: &mut Vec<Str
                 path.push(name.clone());
                 match schema.field(&name).map(|field| &field.kind) {
                     Some(FieldKind::Block { schema, .. }) => {
-                        found.extend(unknown(&block.body, schema(), rows, path));
+                        spans.extend(unsupported_spans(&block.body, schema(), rows, path));
                     }
                     Some(_) => {}
                     None => {
                         if rows.iter().any(|row| row.path.iter().eq(path.iter())) {
-                            found.push(block.name.span());
+                            spans.push(block.name.span());
                         }
                     }
                 }
@@ -147,7 +157,7 @@ fn unknown(body: &Body, schema: &Schema, rows: &[AlloyBlock], path: &mut Vec<Str
             }
         }
     }
-    found
+    spans
 }
 
 #[cfg(test)]
@@ -161,7 +171,8 @@ mod tests {
             .filter(|line| !line.starts_with('#'))
             .map(|line| {
                 let mut words = line.split(' ');
-                let (name, path) = (words.next().unwrap(), words.next().unwrap());
+                let name = words.next().unwrap();
+                let path = words.next().unwrap();
                 assert!(REGISTRY.known(name).is_some(), "{line}");
                 (name, path.strip_prefix('-').unwrap_or(path))
             })
@@ -184,13 +195,13 @@ mod tests {
         let text = "filename = 1\nis_secret = true\nnonsense = 2\nblock { }\n";
         let source = SourceFile::new("t", text);
         let (parsed, _) = syntax::parse(&source);
-        let rows: Vec<AlloyBlock> = rows("local.file").collect();
-        let found = unknown(&parsed.body, schema, &rows, &mut Vec::new());
+        let rows: Vec<AlloyBlock> = alloy_blocks("local.file").collect();
+        let found = unsupported_spans(&parsed.body, schema, &rows, &mut Vec::new());
         let found: Vec<_> = found.iter().map(|span| source.slice(*span)).collect();
         assert_eq!(found, ["is_secret"]);
         let otlp = REGISTRY.definition("otelcol.exporter.otlp").unwrap();
         let arguments = (otlp.arguments)();
-        assert!(descend(arguments, &["client", "tls", "tpm"]).is_some());
-        assert!(descend(arguments, &["client", "endpoint"]).is_none());
+        assert!(nested_schema(arguments, &["client", "tls", "tpm"]).is_some());
+        assert!(nested_schema(arguments, &["client", "endpoint"]).is_none());
     }
 }

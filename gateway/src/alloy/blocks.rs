@@ -226,9 +226,9 @@ mod tests {
         assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
         // 184 components and 13 configuration blocks, as Alloy v1.19 registers them.
         assert_eq!(names.len(), 184 + 13);
-        let of = |stability| move |known: &&AlloyComponent| known.stability == stability;
-        assert_eq!(BLOCKS.iter().filter(of(None)).count(), 5);
-        let preview = BLOCKS.iter().filter(of(Some(PublicPreview)));
+        let has_stability = |stability| move |known: &&AlloyComponent| known.stability == stability;
+        assert_eq!(BLOCKS.iter().filter(has_stability(None)).count(), 5);
+        let preview = BLOCKS.iter().filter(has_stability(Some(PublicPreview)));
         assert_eq!(preview.count(), 10);
     }
 }

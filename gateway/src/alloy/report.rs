@@ -11,10 +11,10 @@ use crate::registry::REGISTRY;
 #[derive(Debug, PartialEq)]
 pub struct ComponentReport {
     /// File name and line number.
-    place: String,
+    location: String,
     /// Component name and label.
     id: String,
-    fate: Compatibility,
+    compatibility: Compatibility,
 }
 
 #[derive(Debug, PartialEq)]
@@ -88,9 +88,9 @@ const INSTEAD: &[(&str, &str)] = &[
     ),
 ];
 
-fn about(table: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
+fn find_note(table: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
     let found = table.iter().find(|(start, _)| name.starts_with(start));
-    found.map(|(_, words)| *words)
+    found.map(|(_, advantage)| *advantage)
 }
 
 /// Lists the components of a configuration in source order, with their validation diagnostics.
@@ -98,72 +98,82 @@ pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<ComponentReport>
     let mut findings = Vec::new();
     for source in files {
         let (file, _) = syntax::parse(source);
-        body(source, &file.body, found, &mut findings);
+        report_body(source, &file.body, found, &mut findings);
     }
     findings
 }
 
-fn body(
+fn report_body(
     source: &SourceFile,
     body: &ast::Body,
-    found: &Diagnostics,
+    diagnostics: &Diagnostics,
     findings: &mut Vec<ComponentReport>,
 ) {
     for block in body.blocks() {
         let name = block.name.dotted();
         if NESTING.contains(&name.as_str()) {
-            self::body(source, &block.body, found, findings);
+            report_body(source, &block.body, diagnostics, findings);
             continue;
         }
-        let inside = found.iter().filter(|finding| {
+
+        let inside = diagnostics.iter().filter(|finding| {
             finding.file.same(source)
                 && block.span.start <= finding.span.start
                 && finding.span.end <= block.span.end
         });
-        let mut said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
-        said.extend(known_difference(&name).map(str::to_owned));
-        let fate = if REGISTRY.has(&name) {
-            match (said.is_empty(), about(BETTER, &name)) {
+        let mut differences: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
+        differences.extend(known_difference(&name).map(str::to_owned));
+
+        let compatibility = if REGISTRY.has(&name) {
+            match (differences.is_empty(), find_note(BETTER, &name)) {
                 _ if REGISTRY.known(&name).is_none() => Compatibility::CortenOnly,
                 (false, better) => {
-                    said.extend(better.map(str::to_owned));
-                    Compatibility::Different(said)
+                    differences.extend(better.map(str::to_owned));
+                    Compatibility::Different(differences)
                 }
-                (true, Some(words)) => Compatibility::Better(words),
+                (true, Some(advantage)) => Compatibility::Better(advantage),
                 (true, None) => Compatibility::Same,
             }
         } else if REGISTRY.known(&name).is_some() {
-            Compatibility::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
+            Compatibility::Missing(find_note(INSTEAD, &name).unwrap_or("remove it"))
         } else {
             // A custom component, or an unknown name that is reported separately.
             continue;
         };
+
         findings.push(ComponentReport {
-            place: format!("{}:{}", source.name(), source.line_of(block.span.start)),
+            location: format!("{}:{}", source.name(), source.line_of(block.span.start)),
             id: block.id(),
-            fate,
+            compatibility,
         });
     }
 }
 
 impl fmt::Display for ComponentReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { place, id, fate } = self;
-        match fate {
-            Compatibility::Same => write!(formatter, "{place}: {id}: same as Alloy"),
-            Compatibility::CortenOnly => write!(formatter, "{place}: {id}: not in Alloy"),
-            Compatibility::Better(words) => {
-                write!(formatter, "{place}: {id}: better than Alloy: {words}")
-            }
-            Compatibility::Different(said) => {
+        let Self {
+            location,
+            id,
+            compatibility,
+        } = self;
+        match compatibility {
+            Compatibility::Same => write!(formatter, "{location}: {id}: same as Alloy"),
+            Compatibility::CortenOnly => write!(formatter, "{location}: {id}: not in Alloy"),
+            Compatibility::Better(advantage) => {
                 write!(
                     formatter,
-                    "{place}: {id}: different from Alloy: {}",
-                    said.join("; ")
+                    "{location}: {id}: better than Alloy: {advantage}"
+                )
+            }
+            Compatibility::Different(differences) => {
+                write!(
+                    formatter,
+                    "{location}: {id}: different from Alloy: {}",
+                    differences.join("; ")
                 )
             }
             Compatibility::Missing(instead) => {
-                write!(formatter, "{place}: {id}: missing in Corten: {instead}")
+                write!(formatter, "{location}: {id}: missing in Corten: {instead}")
             }
         }
     }

@@ -39,10 +39,10 @@ impl App {
     pub async fn measure(&self) {
         loop {
             let views = self.components().await;
-            let ends = views.iter().filter(|view| !view.hands_on);
+            let ends = views.iter().filter(|view| !view.forwards_data);
             let samples = ends.clone().map(|view| async {
                 match self.port(&view.id).await {
-                    Some(port) => UsageSample::of(&port).await,
+                    Some(port) => UsageSample::collect_from(&port).await,
                     None => UsageSample::default(),
                 }
             });
@@ -61,7 +61,7 @@ impl App {
     async fn observe_once(&self) -> Vec<LedgerAccount> {
         let views = self.components().await;
         let ledger = self.services.ledger();
-        let handing_on = views.iter().filter(|view| view.hands_on);
+        let handing_on = views.iter().filter(|view| view.forwards_data);
         let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
         let accounts = ledger.record(|component| handing_on.contains(component));
         self.record_rates(&views, &accounts);
@@ -77,7 +77,10 @@ impl App {
 
     /// Items per second that each component receives, or produces if it is a source.
     pub fn rates(&self, views: &[NodeView]) -> Vec<BySignal<f64>> {
-        views.iter().map(|view| self.flow.of(&view.id)).collect()
+        views
+            .iter()
+            .map(|view| self.flow.for_component(&view.id))
+            .collect()
     }
 
     fn record_rates(&self, views: &[NodeView], accounts: &[LedgerAccount]) {

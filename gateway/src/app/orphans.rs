@@ -20,8 +20,9 @@ impl App {
             .configured
             .send_replace(configured.iter().map(|id| (*id).into()).collect());
 
-        let (log, mut orphans) = (self.services.wal(), BTreeMap::new());
-        for stats in log.iter_queues().filter(|stats| stats.records > 0) {
+        let wal = self.services.wal();
+        let mut orphans = BTreeMap::new();
+        for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
@@ -33,7 +34,7 @@ impl App {
             } else {
                 !may_be_remote
             };
-            if let Some(queue) = log.find_queue(&stats.name) {
+            if let Some(queue) = wal.find_queue(&stats.name) {
                 queue.set_orphaned(is_orphaned);
             }
             if is_orphaned {

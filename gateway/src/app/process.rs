@@ -36,6 +36,7 @@ impl Collector for ProcessCollector {
             MetricType::Counter,
         )?;
         ConstCounter::new(cpu_seconds()).encode(row)?;
+
         let files = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
         let limit = getrlimit(Resource::Nofile).current;
         for (name, help, value) in [

@@ -43,7 +43,7 @@ impl ComponentRates {
     }
 
     /// Returns a component's items per second.
-    pub(super) fn of(&self, id: &str) -> BySignal<f64> {
+    pub(super) fn for_component(&self, id: &str) -> BySignal<f64> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let rate = |readings: &Vec<u64>| {
             TimeSeries::rate(
@@ -70,7 +70,7 @@ mod tests {
         for reading in 0..300 {
             rates.record([("a".into(), [0, reading / 12 * 600, 0, 0])].into_iter());
             if reading > 36 {
-                assert_eq!(rates.of("a"), [0.0, 10.0, 0.0, 0.0], "{reading}");
+                assert_eq!(rates.for_component("a"), [0.0, 10.0, 0.0, 0.0], "{reading}");
             }
         }
     }

@@ -39,6 +39,7 @@ impl App {
         if cluster.active_peers().is_empty() || !cluster.announce_decommission().await {
             return Err(DecommissionError::NoPeers);
         }
+
         let mut has_stopped = self.components_stopped.lock().await;
         tracing::info!("decommissioning: undelivered data is handed off to other cluster members");
         self.stop_components(&mut has_stopped).await;
@@ -46,6 +47,7 @@ impl App {
             hand_off_to_peers(&self.services, timeout),
             self.services.tenants().hand_off_usage(cluster)
         );
+
         for (component, error) in &summary.errors {
             tracing::error!(
                 component,
@@ -69,8 +71,8 @@ impl App {
         if let Some(storage) = self.services.storage() {
             self.services.tenants().save_usage(storage).await;
         }
-        let log = self.services.wal().clone();
-        let _ = tokio::task::spawn_blocking(move || log.close()).await;
+        let wal = self.services.wal().clone();
+        let _ = tokio::task::spawn_blocking(move || wal.close()).await;
     }
 
     async fn stop_components(&self, has_stopped: &mut bool) {

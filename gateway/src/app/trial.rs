@@ -17,7 +17,8 @@ impl App {
     pub fn secrets(name: &str) -> Vec<&'static str> {
         let arguments = Self::definition(name).map(|definition| (definition.arguments)());
         let mut open: Vec<&'static Schema> = arguments.into_iter().collect();
-        let (mut seen, mut names) = (Vec::<&Schema>::new(), Vec::new());
+        let mut seen = Vec::<&Schema>::new();
+        let mut names = Vec::new();
         while let Some(schema) = open.pop() {
             // A block may contain itself.
             if seen.iter().any(|known| std::ptr::eq(*known, schema)) {
@@ -50,12 +51,12 @@ impl App {
 
     /// Formats the first items of a batch in the input syntax of `corten test`.
     pub fn written(batch: &Batch, items_max: NonZeroU64) -> Vec<String> {
-        test_mode::text::written(&batch.payload, items_max)
+        test_mode::text::format_as_input(&batch.payload, items_max)
     }
 }
 
 /// A configuration that consists of one block and the test sinks.
-pub fn alone(block: &str) -> Vec<SourceFile> {
+pub fn standalone_config(block: &str) -> Vec<SourceFile> {
     vec![
         SourceFile::new("block", block),
         SourceFile::new("next", test_mode::SINKS),
@@ -63,7 +64,7 @@ pub fn alone(block: &str) -> Vec<SourceFile> {
 }
 
 /// The diagnostics of the block in such a configuration: line, whether it is an error, and message.
-pub fn faults(files: &[SourceFile]) -> Vec<(u32, bool, String)> {
+pub fn block_diagnostics(files: &[SourceFile]) -> Vec<(u32, bool, String)> {
     let found = check(Stability::Experimental, files);
     let own = found.iter().filter(|found| found.file.same(&files[0]));
     let fault = |found: &syntax::Diagnostic| {

@@ -26,18 +26,19 @@ impl App {
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get) as f64;
         let budget = self.services.memory();
         loop {
-            let (began, used) = (Instant::now(), cpu_seconds());
+            let start = Instant::now();
+            let used = cpu_seconds();
             sleep(SAMPLE_INTERVAL).await;
-            let seconds = began.elapsed().as_secs_f64();
+            let seconds = start.elapsed().as_secs_f64();
             let cpu = (cpu_seconds() - used) / seconds / cpus;
             let memory = budget.used() as f64 / budget.limit().max(1) as f64;
-            gauge.set(smooth(gauge.get(), cpu.max(memory), seconds));
+            gauge.set(moving_average(gauge.get(), cpu.max(memory), seconds));
         }
     }
 }
 
 /// The moving average after `sample` has applied for `seconds`.
-fn smooth(average: f64, sample: f64, seconds: f64) -> f64 {
+fn moving_average(average: f64, sample: f64, seconds: f64) -> f64 {
     let weight = 1.0 - (-seconds / SMOOTHING_SECONDS).exp();
     average + weight * (sample.min(1.0) - average)
 }
@@ -48,8 +49,8 @@ mod tests {
 
     #[test]
     fn average_follows_sustained_load_but_not_a_spike() {
-        assert!(smooth(0.2, 5.0, 2.0) < 0.26);
-        let sustained = (0..30).fold(0.2, |average, _| smooth(average, 0.9, 2.0));
+        assert!(moving_average(0.2, 5.0, 2.0) < 0.26);
+        let sustained = (0..30).fold(0.2, |average, _| moving_average(average, 0.9, 2.0));
         assert!((0.8..0.9).contains(&sustained), "{sustained}");
     }
 }

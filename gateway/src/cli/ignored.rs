@@ -24,14 +24,22 @@ enum FlagKind {
     Switch(bool),
 }
 
-const fn text(name: &'static str, why: &'static str) -> IgnoredFlag {
+const fn string_flag(name: &'static str, reason: &'static str) -> IgnoredFlag {
     let kind = FlagKind::Text;
-    IgnoredFlag { name, kind, why }
+    IgnoredFlag {
+        name,
+        kind,
+        why: reason,
+    }
 }
 
-const fn switch(state: bool, name: &'static str, why: &'static str) -> IgnoredFlag {
+const fn boolean_flag(state: bool, name: &'static str, reason: &'static str) -> IgnoredFlag {
     let kind = FlagKind::Switch(state);
-    IgnoredFlag { name, kind, why }
+    IgnoredFlag {
+        name,
+        kind,
+        why: reason,
+    }
 }
 
 const CLUSTER_TLS: &str =
@@ -40,44 +48,44 @@ const GRAPHQL: &str = "Corten has no GraphQL API";
 
 /// A flag must precede any prefix that also matches it.
 const TABLE: &[IgnoredFlag] = &[
-    text(
+    string_flag(
         "cluster.discover-peers",
         "peer discovery through cloud APIs is not supported; use DNS or a file with \
          --cluster.join-addresses",
     ),
-    switch(false, "cluster.enable-tls", CLUSTER_TLS),
-    text("cluster.tls-ca-path", CLUSTER_TLS),
-    text("cluster.tls-cert-path", CLUSTER_TLS),
-    text("cluster.tls-key-path", CLUSTER_TLS),
-    text("cluster.tls-server-name", CLUSTER_TLS),
-    switch(
+    boolean_flag(false, "cluster.enable-tls", CLUSTER_TLS),
+    string_flag("cluster.tls-ca-path", CLUSTER_TLS),
+    string_flag("cluster.tls-cert-path", CLUSTER_TLS),
+    string_flag("cluster.tls-key-path", CLUSTER_TLS),
+    string_flag("cluster.tls-server-name", CLUSTER_TLS),
+    boolean_flag(
         false,
         "cluster.use-discovery-v1",
         "Corten has only one peer discovery mechanism",
     ),
-    switch(true, "disable-reporting", "Corten sends no usage reports"),
-    switch(
+    boolean_flag(true, "disable-reporting", "Corten sends no usage reports"),
+    boolean_flag(
         false,
         "feature.community-components.enabled",
         "Corten has no community components",
     ),
-    switch(
+    boolean_flag(
         true,
         "feature.prometheus.direct-fanout.enabled",
         "fan-out is always direct",
     ),
-    switch(
+    boolean_flag(
         false,
         "feature.prometheus.",
         "Corten's Prometheus components have no such feature flag",
     ),
-    switch(false, "server.http.enable-graphql", GRAPHQL),
-    switch(false, "server.http.enable-graphql-playground", GRAPHQL),
-    text(
+    boolean_flag(false, "server.http.enable-graphql", GRAPHQL),
+    boolean_flag(false, "server.http.enable-graphql-playground", GRAPHQL),
+    string_flag(
         "server.http.memory-addr",
         "components communicate in-process, without HTTP",
     ),
-    text("windows.", "Corten does not run on Windows"),
+    string_flag("windows.", "Corten does not run on Windows"),
 ];
 
 /// The commands that accept these flags.
@@ -107,7 +115,7 @@ impl IgnoredFlag {
 
     /// Whether this value matches what Corten does anyway.
     fn matches_behaviour(&self, value: Option<&str>) -> bool {
-        let asked = match value {
+        let requested = match value {
             None => Some(true),
             Some("true" | "t" | "1" | "TRUE" | "True" | "T") => Some(true),
             Some("false" | "f" | "0" | "FALSE" | "False" | "F") => Some(false),
@@ -115,7 +123,7 @@ impl IgnoredFlag {
         };
         match self.kind {
             FlagKind::Text => value == Some(""),
-            FlagKind::Switch(state) => asked == Some(state),
+            FlagKind::Switch(state) => requested == Some(state),
         }
     }
 }
@@ -127,35 +135,37 @@ pub(super) fn remove_ignored(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<St
     if !arguments.get(1).is_some_and(is_command) {
         return (arguments, warnings);
     }
-    let mut kept = Vec::with_capacity(arguments.len());
+
+    let mut remaining = Vec::with_capacity(arguments.len());
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         let text = argument.to_string_lossy();
         let Some(flag) = text.strip_prefix("--") else {
-            kept.push(argument);
+            remaining.push(argument);
             continue;
         };
         if flag.is_empty() {
-            kept.push(argument);
-            kept.extend(arguments);
+            remaining.push(argument);
+            remaining.extend(arguments);
             break;
         }
+
         let (name, value) = match flag.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (flag, None),
         };
-        let Some(unused) = TABLE.iter().find(|unused| unused.is(name)) else {
-            kept.push(argument);
+        let Some(ignored) = TABLE.iter().find(|ignored| ignored.is(name)) else {
+            remaining.push(argument);
             continue;
         };
-        if unused.kind == FlagKind::Text && value.is_none() {
+        if ignored.kind == FlagKind::Text && value.is_none() {
             arguments.next();
         }
-        if !unused.matches_behaviour(value) {
-            warnings.push(format!("--{name} has no effect: {}", unused.why));
+        if !ignored.matches_behaviour(value) {
+            warnings.push(format!("--{name} has no effect: {}", ignored.why));
         }
     }
-    (kept, warnings)
+    (remaining, warnings)
 }
 
 /// For `validate`, removes the flags that only `run` has, so that both commands can share a command
@@ -171,7 +181,8 @@ pub(super) fn remove_run_flags(arguments: Vec<OsString>, cli: &clap::Command) ->
     if arguments.get(1).is_none_or(|word| word != "validate") {
         return arguments;
     }
-    let mut kept = Vec::with_capacity(arguments.len());
+
+    let mut remaining = Vec::with_capacity(arguments.len());
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         let text = argument.to_string_lossy();
@@ -183,34 +194,34 @@ pub(super) fn remove_run_flags(arguments: Vec<OsString>, cli: &clap::Command) ->
             });
         match named {
             Some(("", _)) => {
-                kept.push(argument);
-                kept.extend(arguments);
+                remaining.push(argument);
+                remaining.extend(arguments);
                 break;
             }
             Some((name, has_value)) if flag("validate", name).is_none() => {
                 let Some(flag) = flag("run", name) else {
-                    kept.push(argument);
+                    remaining.push(argument);
                     continue;
                 };
                 if !has_value && flag.get_action().takes_values() && !flag.is_require_equals_set() {
                     arguments.next();
                 }
             }
-            _ => kept.push(argument),
+            _ => remaining.push(argument),
         }
     }
-    kept
+    remaining
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn filtered(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
+    fn filter_flags(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
         let arguments = ["corten", command].into_iter().chain(flags.iter().copied());
-        let (kept, warnings) = remove_ignored(arguments.map(OsString::from).collect());
+        let (remaining, warnings) = remove_ignored(arguments.map(OsString::from).collect());
         let text = |argument: &OsString| argument.to_string_lossy().into_owned();
-        (kept.iter().skip(2).map(text).collect(), warnings)
+        (remaining.iter().skip(2).map(text).collect(), warnings)
     }
 
     #[test]
@@ -230,12 +241,13 @@ mod tests {
                 vec![valued.as_str(), "a.alloy"],
                 vec![&flag, "-x", "a.alloy"],
             ] {
-                let (kept, warnings) = filtered("run", &flags);
-                assert_eq!(kept, ["a.alloy"], "{flags:?}");
+                let (remaining, warnings) = filter_flags("run", &flags);
+                assert_eq!(remaining, ["a.alloy"], "{flags:?}");
                 let expected = format!("{flag} has no effect: ");
                 assert!(warnings[0].starts_with(&expected), "{warnings:?}");
             }
         }
+
         for flag in [
             "--cluster.enable-tls",
             "--cluster.use-discovery-v1=true",
@@ -246,8 +258,8 @@ mod tests {
             "--server.http.enable-graphql-playground=true",
         ] {
             for command in COMMANDS {
-                let (kept, warnings) = filtered(command, &[flag, "a.alloy"]);
-                assert_eq!((kept.len(), warnings.len()), (1, 1), "{flag}");
+                let (remaining, warnings) = filter_flags(command, &[flag, "a.alloy"]);
+                assert_eq!((remaining.len(), warnings.len()), (1, 1), "{flag}");
             }
         }
     }
@@ -259,8 +271,8 @@ mod tests {
             "--cluster.enable-tls=false",
             "--disable-reporting",
         ] {
-            let (kept, warnings) = filtered("run", &[flag, "a.alloy"]);
-            assert_eq!((kept.len(), warnings.len()), (1, 0), "{flag}");
+            let (remaining, warnings) = filter_flags("run", &[flag, "a.alloy"]);
+            assert_eq!((remaining.len(), warnings.len()), (1, 0), "{flag}");
         }
     }
 
@@ -269,9 +281,9 @@ mod tests {
         let filtered = |flags: &[&str]| {
             let arguments = ["corten", "validate"].iter().chain(flags);
             let arguments = arguments.map(OsString::from).collect();
-            let kept = remove_run_flags(arguments, &super::super::command());
-            let kept = kept.into_iter().skip(2).map(OsString::into_string);
-            kept.collect::<Result<Vec<_>, _>>().unwrap()
+            let remaining = remove_run_flags(arguments, &super::super::command());
+            let remaining = remaining.into_iter().skip(2).map(OsString::into_string);
+            remaining.collect::<Result<Vec<_>, _>>().unwrap()
         };
         let flags = [
             "--storage.path=/var/lib/corten",
@@ -289,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn other_arguments_are_kept() {
+    fn other_arguments_are_unchanged() {
         for flags in [
             &["a.alloy", "--storage.path=/tmp", "--nonsense"][..],
             &["--", "--cluster.enable-tls"],
         ] {
-            assert_eq!(filtered("run", flags).0, flags);
+            assert_eq!(filter_flags("run", flags).0, flags);
         }
-        assert_eq!(filtered("fmt", &["--cluster.enable-tls"]).0.len(), 1);
+        assert_eq!(filter_flags("fmt", &["--cluster.enable-tls"]).0.len(), 1);
     }
 }

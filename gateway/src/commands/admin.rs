@@ -139,7 +139,7 @@ impl<'s> AdminClient<'s> {
     }
 
     pub(super) fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
-        let body_text = plain(String::from_utf8_lossy(body_text).trim());
+        let body_text = escape_control(String::from_utf8_lossy(body_text).trim());
         let hint = match status {
             StatusCode::UNAUTHORIZED => {
                 "a username and password are required: --server=http://NAME:PASSWORD@HOST"
@@ -152,8 +152,11 @@ impl<'s> AdminClient<'s> {
         self.request_error(&format!("{status}: {hint}"))
     }
 
-    fn request_error(&self, why: &str) -> String {
-        format!("request to {} failed: {why}", without_password(self.server))
+    fn request_error(&self, cause: &str) -> String {
+        format!(
+            "request to {} failed: {cause}",
+            without_password(self.server)
+        )
     }
 }
 
@@ -161,7 +164,9 @@ impl<'s> AdminClient<'s> {
 ///
 /// # Errors
 /// Returns the future's error, or an error if the runtime cannot be created.
-pub(super) fn wait<T, E: From<String>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+pub(super) fn block_on<T, E: From<String>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -179,7 +184,7 @@ fn without_password(server: &str) -> String {
 }
 
 /// Escapes control characters in untrusted text, which a terminal would otherwise interpret.
-pub(super) fn plain(text: &str) -> String {
+pub(super) fn escape_control(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -209,7 +214,7 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(
-            plain("a\tb\n\u{1b}[2Jc\u{9b}d"),
+            escape_control("a\tb\n\u{1b}[2Jc\u{9b}d"),
             "a\tb\n\\u{1b}[2Jc\\u{9b}d"
         );
     }

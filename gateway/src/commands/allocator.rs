@@ -27,7 +27,7 @@ pub(super) fn purge_under_pressure(budget: u64, report: impl FnMut(u64) + Send +
     let started = File::open("/proc/self/status").and_then(|status| {
         thread::Builder::new()
             .name("memory-purge".to_owned())
-            .spawn(move || watch(&status, budget.max(BUDGET_MIN), report))
+            .spawn(move || watch_resident_size(&status, budget.max(BUDGET_MIN), report))
     });
     if let Err(error) = started {
         tracing::warn!(
@@ -36,16 +36,16 @@ pub(super) fn purge_under_pressure(budget: u64, report: impl FnMut(u64) + Send +
     }
 }
 
-fn watch(status: &File, budget: u64, mut report: impl FnMut(u64)) {
+fn watch_resident_size(status: &File, budget: u64, mut report: impl FnMut(u64)) {
     let mut history = ResidentHistory::new(Instant::now());
     while let Some(mut resident) = resident_bytes(status) {
         if history.needs_purge(budget, resident, Instant::now()) {
-            purge();
+            purge_allocator();
             resident = resident_bytes(status).unwrap_or(resident);
             history.in_use = resident;
         }
         report(resident);
-        let headroom = threshold(budget, history.in_use).saturating_sub(resident);
+        let headroom = next_threshold(budget, history.in_use).saturating_sub(resident);
         thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(INTERVAL_MIN));
     }
 }
@@ -73,12 +73,12 @@ impl ResidentHistory {
             self.changed = now;
         }
         let is_idle = resident > self.in_use && now - self.changed >= IDLE_TIME;
-        is_idle || resident >= threshold(budget, self.in_use)
+        is_idle || resident >= next_threshold(budget, self.in_use)
     }
 }
 
 /// The resident size for the next purge, if `in_use` bytes remained after the last one.
-fn threshold(budget: u64, in_use: u64) -> u64 {
+fn next_threshold(budget: u64, in_use: u64) -> u64 {
     // Memory above the bound is the state of components, which frequent purges would not reduce.
     let step = if in_use / 2 > budget {
         budget / 2
@@ -90,7 +90,7 @@ fn threshold(budget: u64, in_use: u64) -> u64 {
 
 /// mimalloc purges all its free memory before it reports a failed allocation. This is the only way to
 /// request a purge without unsafe code.
-fn purge() {
+fn purge_allocator() {
     let mut impossible = Vec::<u8>::new();
     let _ = impossible.try_reserve_exact(black_box(1 << 60));
     black_box(impossible);
@@ -120,7 +120,7 @@ mod tests {
             let block = black_box(vec![0xab_u8; 8 << 20]);
             let address = block[4 << 20..].as_ptr().addr() as u64;
             drop(block);
-            purge();
+            purge_allocator();
             let mut content = [0xff; 64];
             memory.read_exact_at(&mut content, address).unwrap();
             content == [0; 64]
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn steady_memory_use_is_not_purged_repeatedly() {
         assert_eq!(
-            [0, 400, 1000].map(|in_use| threshold(256, in_use)),
+            [0, 400, 1000].map(|in_use| next_threshold(256, in_use)),
             [320, 416, 1128]
         );
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{
     CommandError,
-    admin::{AdminClient, wait},
+    admin::{AdminClient, block_on},
     fail,
     handoff::decommission,
     write_out,
@@ -25,39 +25,39 @@ use crate::{
 /// Runs a subcommand of `corten cluster`.
 pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     match &options.command {
-        ClusterCommand::Key => print(&format!("{}\n", Key::generate().to_text())),
-        ClusterCommand::Status(options) => status(options),
+        ClusterCommand::Key => print_text(&format!("{}\n", Key::generate().to_text())),
+        ClusterCommand::Status(options) => print_status(options),
         ClusterCommand::Decommission(options) => {
             decommission(options).map_or_else(fail, |()| ExitCode::SUCCESS)
         }
     }
 }
 
-fn print(text: &str) -> ExitCode {
+fn print_text(text: &str) -> ExitCode {
     write_out(text).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-fn status(options: &StatusOptions) -> ExitCode {
-    let answer = match wait(AdminClient::at(&options.node.server).get("/api/v0/cluster")) {
-        Ok(answer) => answer,
+fn print_status(options: &StatusOptions) -> ExitCode {
+    let response = match block_on(AdminClient::at(&options.node.server).get("/api/v0/cluster")) {
+        Ok(response) => response,
         Err(reason) => return fail(reason),
     };
-    let (table, is_healthy) = describe(&answer);
+    let (table, is_healthy) = format_members(&response);
     let text = if options.json {
-        format!("{answer:#}\n")
+        format!("{response:#}\n")
     } else {
         table
     };
     if is_healthy {
-        print(&text)
+        print_text(&text)
     } else {
-        print(&text);
+        print_text(&text);
         ExitCode::FAILURE
     }
 }
 
 /// Returns the status text, and whether the cluster is healthy.
-fn describe(cluster_status: &Value) -> (String, bool) {
+fn format_members(cluster_status: &Value) -> (String, bool) {
     let mut text = String::new();
     let mut line = |cells: [&str; 7]| {
         let [name, state, addr, version, work, queued, configuration] = cells;
@@ -75,45 +75,49 @@ fn describe(cluster_status: &Value) -> (String, bool) {
         "QUEUED BYTES",
         "CONFIGURATION",
     ]);
-    let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+
+    let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     for peer in cluster_status["peers"].as_array().into_iter().flatten() {
         let mark = if peer["isSelf"] == true { " *" } else { "" };
-        let hash = word(&peer["configuration"]);
+        let hash = string(&peer["configuration"]);
         // The API uses Alloy's terms; the log and the manual use these.
         let state = match peer["state"].as_str().unwrap_or_default() {
-            "viewer" if cluster_status["withdrawn"][word(&peer["name"])].is_string() => "withdrawn",
+            "viewer" if cluster_status["withdrawn"][string(&peer["name"])].is_string() => {
+                "withdrawn"
+            }
             "viewer" => "joining",
             "participant" => "active",
             "terminating" => "leaving",
             other => other,
         };
         line([
-            &format!("{}{mark}", word(&peer["name"])),
+            &format!("{}{mark}", string(&peer["name"])),
             state,
-            &word(&peer["addr"]),
-            &word(&peer["version"]),
+            &string(&peer["addr"]),
+            &string(&peer["version"]),
             &peer["workRate"].to_string(),
             &peer["owedBytes"].to_string(),
             hash.get(..12).unwrap_or(&hash),
         ]);
     }
-    let problems = problems(cluster_status);
+
+    let problems = list_problems(cluster_status);
     for problem in &problems {
         let _ = writeln!(text, "{problem}");
     }
     (text, problems.is_empty())
 }
 
-fn problems(cluster_status: &Value) -> Vec<String> {
+fn list_problems(cluster_status: &Value) -> Vec<String> {
     let list = |key: &str| {
         let names = cluster_status[key].as_array().into_iter().flatten();
         let names: Vec<&str> = names.filter_map(Value::as_str).collect();
         names.join(", ")
     };
     let mut problems = Vec::new();
-    let mut report = |is: bool, sentence: String| {
-        if is {
-            problems.push(sentence);
+    let mut report = |applies: bool, message: String| {
+        if applies {
+            problems.push(message);
         }
     };
     let fault = cluster_status["gossipFault"].as_str();
@@ -179,7 +183,7 @@ fn problems(cluster_status: &Value) -> Vec<String> {
 /// # Errors
 ///
 /// If a flag is missing or invalid.
-pub(super) fn membership(
+pub(super) fn node_options(
     flags: &ClusterOptions,
     admin: &ListenAddress,
 ) -> Result<Option<NodeOptions>, CommandError> {
@@ -189,6 +193,7 @@ pub(super) fn membership(
     if flags.rejoin_interval.is_zero() {
         return Err("--cluster.rejoin-interval must be longer than 0s".into());
     }
+
     let keys = match (&flags.key_file, flags.insecure) {
         (Some(path), _) => ClusterKeys::File(path.clone()),
         (None, true) => ClusterKeys::Public,
@@ -201,13 +206,14 @@ pub(super) fn membership(
             );
         }
     };
+
     let name = match &flags.node_name {
         Some(name) => name.clone(),
         None => hostname()?,
     };
-    let listen = listen(flags, admin)?;
-    let advertise = advertise(flags, listen)?;
-    let peer = reachable_by(peer(flags, listen)?, advertise);
+    let listen = gossip_listen_address(flags, admin)?;
+    let advertise = advertised_address(flags, listen)?;
+    let peer = reachable_by(peer_listen_address(flags, listen)?, advertise);
     let listen = reachable_by(listen, advertise);
     if listen.is_ipv4() != advertise.is_ipv4() && !listen.ip().is_unspecified() {
         return Err(format!(
@@ -218,6 +224,7 @@ pub(super) fn membership(
         )
         .into());
     }
+
     let seeds = JoinAddresses::parse(flags.join.iter().map(String::as_str), listen.port());
     Ok(Some(NodeOptions {
         cluster: flags.name.clone(),
@@ -256,22 +263,28 @@ fn hostname() -> Result<String, CommandError> {
         .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".into())
 }
 
-fn listen(flags: &ClusterOptions, admin: &ListenAddress) -> Result<SocketAddr, CommandError> {
+fn gossip_listen_address(
+    flags: &ClusterOptions,
+    admin: &ListenAddress,
+) -> Result<SocketAddr, CommandError> {
     const FLAG: &str = "--cluster.listen-addr";
     match (&flags.gossip_listen, admin) {
-        (Some(text), _) => socket(FLAG, text),
+        (Some(text), _) => parse_socket_address(FLAG, text),
         (None, ListenAddress::Tcp(text)) => {
             let port = text.rsplit_once(':').map_or("0", |(_, port)| port);
-            socket(FLAG, &format!(":{port}"))
+            parse_socket_address(FLAG, &format!(":{port}"))
         }
-        (None, _) => socket(FLAG, ":0"),
+        (None, _) => parse_socket_address(FLAG, ":0"),
     }
 }
 
-fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
+fn peer_listen_address(
+    flags: &ClusterOptions,
+    listen: SocketAddr,
+) -> Result<SocketAddr, CommandError> {
     const FLAG: &str = "--cluster.peer-listen-addr";
     if let Some(text) = &flags.peer_listen {
-        return socket(FLAG, text);
+        return parse_socket_address(FLAG, text);
     }
     let port = listen.port().checked_add(1);
     let port =
@@ -280,9 +293,9 @@ fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, Comman
 }
 
 /// Parses a listen address, which needs a fixed port so that it can be advertised.
-fn socket(flag: &str, text: &str) -> Result<SocketAddr, CommandError> {
+fn parse_socket_address(flag: &str, text: &str) -> Result<SocketAddr, CommandError> {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
-    let invalid = |why: &str| format!("{flag}: {why}");
+    let invalid = |cause: &str| format!("{flag}: {cause}");
     let port: u16 = port
         .parse()
         .map_err(|_| invalid("the port is not a valid number"))?;
@@ -302,7 +315,7 @@ fn socket(flag: &str, text: &str) -> Result<SocketAddr, CommandError> {
 /// Resolves a host name or IP address with an optional port. Prefers the IP version of `listen`.
 fn resolve_advertised(text: &str, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
     let invalid =
-        |why: &str| format!("--cluster.advertise-address: cannot resolve {text:?}: {why}");
+        |cause: &str| format!("--cluster.advertise-address: cannot resolve {text:?}: {cause}");
     let host = text.trim_start_matches('[').trim_end_matches(']');
     let addresses = if host.parse::<IpAddr>().is_ok() || !text.contains(':') {
         (host, listen.port()).to_socket_addrs()
@@ -315,24 +328,29 @@ fn resolve_advertised(text: &str, listen: SocketAddr) -> Result<SocketAddr, Comm
         .ok_or_else(|| invalid("the name has no address").into())
 }
 
-fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, CommandError> {
+fn advertised_address(
+    flags: &ClusterOptions,
+    listen: SocketAddr,
+) -> Result<SocketAddr, CommandError> {
     if let Some(text) = &flags.advertise {
         return resolve_advertised(text, listen);
     }
     if !listen.ip().is_unspecified() {
         return Ok(listen);
     }
+
     let names = &flags.interfaces;
-    let is_meant = |name: &str| names.iter().any(|other| other == name || other == "all");
+    let is_selected = |name: &str| names.iter().any(|other| other == name || other == "all");
     let interfaces = if_addrs::get_if_addrs()
         .map_err(|error| format!("cannot list the network interfaces: {error}"))?;
     let mut addresses: Vec<IpAddr> = interfaces
         .iter()
-        .filter(|interface| is_meant(&interface.name) && !interface.is_loopback())
+        .filter(|interface| is_selected(&interface.name) && !interface.is_loopback())
         .map(if_addrs::Interface::ip)
         .collect();
     // Prefer IPv4, as Alloy does.
     addresses.sort_by_key(IpAddr::is_ipv6);
+
     let ip = addresses.first().ok_or_else(|| {
         format!(
             "none of the network interfaces {} has a non-loopback address; set \
@@ -352,22 +370,22 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn read(flags: &[&str]) -> Result<Option<NodeOptions>, String> {
+    fn parse_flags(flags: &[&str]) -> Result<Option<NodeOptions>, String> {
         let arguments = ["corten", "run"].iter().chain(flags).map(OsString::from);
         let cli = Cli::read(arguments).map_err(|error| error.to_string())?;
         let Command::Run(options) = cli.command else {
             panic!("not a run");
         };
-        membership(&options.cluster, &options.listen).map_err(|error| error.to_string())
+        node_options(&options.cluster, &options.listen).map_err(|error| error.to_string())
     }
 
     const KEY: &str = "--cluster.key-file=k";
 
     #[test]
     fn clustering_is_opt_in_and_requires_a_key() {
-        assert!(read(&[]).unwrap().is_none());
-        assert!(read(&["--cluster.enabled=false"]).unwrap().is_none());
-        let error = read(&["--cluster.enabled"]).unwrap_err();
+        assert!(parse_flags(&[]).unwrap().is_none());
+        assert!(parse_flags(&["--cluster.enabled=false"]).unwrap().is_none());
+        let error = parse_flags(&["--cluster.enabled"]).unwrap_err();
         assert!(error.contains("--cluster.key-file"), "{error}");
         let open = [
             "--cluster.enabled",
@@ -375,7 +393,7 @@ mod tests {
             "--cluster.advertise-address=10.0.0.1",
         ];
         assert!(matches!(
-            read(&open).unwrap().unwrap().keys,
+            parse_flags(&open).unwrap().unwrap().keys,
             ClusterKeys::Public
         ));
     }
@@ -387,16 +405,18 @@ mod tests {
             KEY,
             "--cluster.advertise-address=10.0.0.1",
         ];
-        let options = read(&base).unwrap().unwrap();
+        let options = parse_flags(&base).unwrap().unwrap();
         assert_eq!(options.listen, "0.0.0.0:12345".parse().unwrap());
         assert_eq!(options.advertise, "10.0.0.1:12345".parse().unwrap());
+
         let own = [
             "--cluster.enabled=true",
             KEY,
             "--cluster.listen-addr=127.0.0.1:7946",
         ];
-        let options = read(&own).unwrap().unwrap();
+        let options = parse_flags(&own).unwrap().unwrap();
         assert_eq!(options.listen, options.advertise);
+
         for invalid in [
             "--cluster.listen-addr=localhost:1",
             "--cluster.listen-addr=127.0.0.1:0",
@@ -410,16 +430,17 @@ mod tests {
                 "--cluster.advertise-interfaces=all",
                 invalid,
             ];
-            let error = read(&flags).unwrap_err();
+            let error = parse_flags(&flags).unwrap_err();
             let flag = invalid.split('=').next().unwrap();
             assert!(error.contains(flag), "{error}");
         }
+
         let nowhere = [
             "--cluster.enabled",
             KEY,
             "--cluster.advertise-interfaces=none0",
         ];
-        assert!(read(&nowhere).unwrap_err().contains("none0"));
+        assert!(parse_flags(&nowhere).unwrap_err().contains("none0"));
     }
 
     #[test]
@@ -441,7 +462,7 @@ mod tests {
         let options = |listen: &str, advertise: &str| {
             let listen = format!("--cluster.listen-addr={listen}");
             let advertise = format!("--cluster.advertise-address={advertise}");
-            read(&["--cluster.enabled", KEY, &listen, &advertise])
+            parse_flags(&["--cluster.enabled", KEY, &listen, &advertise])
         };
         for (listen, advertise, host) in [
             (":7946", "fd00::1", "[::]"),
@@ -469,7 +490,7 @@ mod tests {
             "workRate": 4096,
         });
         let mut cluster_status = json!({ "peers": [peer], "admitted": true, "missing": [] });
-        let (text, is_healthy) = describe(&cluster_status);
+        let (text, is_healthy) = format_members(&cluster_status);
         assert!(is_healthy, "{text}");
         assert!(
             text.contains("a *")
@@ -481,7 +502,7 @@ mod tests {
         cluster_status["missing"] = json!(["b"]);
         cluster_status["gossipFault"] = json!("the port is taken");
         cluster_status["admitted"] = json!(false);
-        let (text, is_healthy) = describe(&cluster_status);
+        let (text, is_healthy) = format_members(&cluster_status);
         assert!(!is_healthy);
         assert!(
             text.contains("unreachable members: b")

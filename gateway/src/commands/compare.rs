@@ -14,7 +14,7 @@ use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use super::{
     CommandError,
-    admin::{plain, wait},
+    admin::{block_on, escape_control},
     fail, write_out,
 };
 use crate::cli::{CompareOptions, ComparedSignal};
@@ -30,7 +30,7 @@ const GROUPS_MAX: usize = 50;
 
 /// Runs the comparison and prints the differences.
 pub fn compare(options: &CompareOptions) -> ExitCode {
-    match wait(run_queries(options)).and_then(|(text, is_same)| {
+    match block_on(run_queries(options)).and_then(|(text, is_same)| {
         write_out(&text)?;
         Ok(is_same)
     }) {
@@ -58,33 +58,38 @@ struct ComparisonSide {
 }
 
 async fn run_queries(options: &CompareOptions) -> Result<(String, bool), CommandError> {
-    let is_one =
+    let has_one_side =
         options.other.is_none() && options.tenants.is_none() && options.other_selector.is_none();
-    if is_one {
+    if has_one_side {
         return Err(
             "nothing to compare with: give a second URL, two tenants with --tenants=ONE,OTHER, \
              or a second selector with --other-selector"
                 .into(),
         );
     }
-    let sides = sides(options)?;
+
+    let sides = build_sides(options)?;
     let until = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .saturating_sub(options.delay);
-    let (mut text, mut is_same, mut found) = (String::new(), true, 0);
+    let mut text = String::new();
+    let mut is_same = true;
+    let mut groups = 0;
+
     let selector = options.selector.as_deref();
     let other_selector = options.other_selector.as_deref().or(selector);
-    let asked = count_queries(options, selector)
+    let query_pairs = count_queries(options, selector)
         .into_iter()
         .zip(count_queries(options, other_selector));
-    for (count_query, same) in asked {
+    for (count_query, other_query) in query_pairs {
         let [one, other] = &sides;
-        let paths = [count_query.query, same.query].map(|query| path(options, &query, until));
+        let paths =
+            [count_query.query, other_query.query].map(|query| query_path(options, &query, until));
         let counts = (one.count(&paths[0]).await?, other.count(&paths[1]).await?);
-        found += counts.0.len() + counts.1.len();
+        groups += counts.0.len() + counts.1.len();
         let names = [&*one.name, &*other.name];
-        is_same &= describe(
+        is_same &= report_differences(
             count_query.what,
             names,
             &counts,
@@ -92,7 +97,8 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
             &mut text,
         );
     }
-    if found == 0 {
+
+    if groups == 0 {
         return Err(
             "neither side has data in this time range; check --range and --selector".into(),
         );
@@ -100,11 +106,11 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
     Ok((text, is_same))
 }
 
-fn sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> {
+fn build_sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> {
     let side = |url: &str, tenant: Option<&String>, selector: Option<&String>| {
         let (uri, mut arguments) = HttpClientArguments::default()
             .at(url)
-            .map_err(|why| format!("{url} {why}"))?;
+            .map_err(|error| format!("{url} {error}"))?;
         arguments.proxy_from_environment = true;
         let mut headers = HeaderMap::new();
         if let Some(tenant) = tenant {
@@ -113,6 +119,7 @@ fn sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> 
                 tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
             headers.insert("x-scope-orgid", tenant);
         }
+
         Ok::<_, CommandError>(ComparisonSide {
             name: match (tenant, &options.other, selector) {
                 (Some(tenant), ..) => tenant.clone(),
@@ -124,6 +131,7 @@ fn sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> 
             headers,
         })
     };
+
     let other = options.other.as_ref().unwrap_or(&options.url);
     let [first, second] = match &options.tenants {
         Some(tenants) => tenants.each_ref().map(Some),
@@ -138,21 +146,24 @@ fn sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> 
 
 fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQuery> {
     let range = format!("{}s", options.range.as_secs().max(1));
-    let selector = |usual: &str| selector.unwrap_or(usual).to_owned();
-    let by = |usual: &str| options.by.clone().unwrap_or_else(|| usual.to_owned());
+    let selector = |default: &str| selector.unwrap_or(default).to_owned();
+    let by = |default: &str| options.by.clone().unwrap_or_else(|| default.to_owned());
     let count_query = |what, query| CountQuery { what, query };
+
     match options.signal {
         ComparedSignal::Metrics => {
-            let (selector, by) = (selector("{__name__=~\".+\"}"), by("job"));
-            let there = format!("count by (__name__, {by}) ({selector})");
+            let selector = selector("{__name__=~\".+\"}");
+            let by = by("job");
+            let present = format!("count by (__name__, {by}) ({selector})");
             // Range functions drop the metric name, and fail if two series differ only by name.
             let named =
-                format!("label_replace({there}, \"metric\", \"$1\", \"__name__\", \"(.+)\")");
+                format!("label_replace({present}, \"metric\", \"$1\", \"__name__\", \"(.+)\")");
             let counted = format!("sum by (metric, {by}) (sum_over_time({named}[{range}:1m]))");
             vec![count_query("series per minute", counted)]
         }
         ComparedSignal::Logs => {
-            let (selector, by) = (selector("{job=~\".+\"}"), by("job"));
+            let selector = selector("{job=~\".+\"}");
+            let by = by("job");
             let count = |function: &str| format!("sum by ({by}) ({function}({selector}[{range}]))");
             vec![
                 count_query("lines", count("count_over_time")),
@@ -160,7 +171,8 @@ fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQ
             ]
         }
         ComparedSignal::Traces => {
-            let (selector, by) = (selector("{ }"), by("resource.service.name"));
+            let selector = selector("{ }");
+            let by = by("resource.service.name");
             let spans = format!("{selector} | count_over_time() by ({by})");
             vec![count_query("spans", spans)]
         }
@@ -168,7 +180,7 @@ fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQ
 }
 
 /// Returns the request path and query string for a query.
-fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
+fn query_path(options: &CompareOptions, query: &str, until: Duration) -> String {
     let (path, name) = match options.signal {
         ComparedSignal::Metrics => ("/api/v1/query", "query"),
         ComparedSignal::Logs => ("/loki/api/v1/query", "query"),
@@ -186,7 +198,8 @@ fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
 
 impl ComparisonSide {
     async fn count(&self, path: &str) -> Result<Counts, String> {
-        let failed = |why: &str| format!("query to {} failed: {}", self.url, plain(why));
+        let failed =
+            |cause: &str| format!("query to {} failed: {}", self.url, escape_control(cause));
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
         let url = url.parse().map_err(|_| failed("invalid URL"))?;
         let response = self
@@ -194,26 +207,29 @@ impl ComparisonSide {
             .get_whole(&url, &self.headers, TIMEOUT, RESPONSE_BYTES_MAX);
         let response = response.await.map_err(|error| failed(&error.to_string()))?;
         if response.status() != StatusCode::OK {
-            let words = String::from_utf8_lossy(response.body());
+            let message = String::from_utf8_lossy(response.body());
             return Err(failed(&format!(
                 "the backend responded {}: {}",
                 response.status(),
-                words.trim()
+                message.trim()
             )));
         }
         let response: Value = serde_json::from_slice(response.body())
             .map_err(|_| failed("the response is not valid JSON; check the backend URL"))?;
-        counts(&response).ok_or_else(|| failed("the response contains no counts"))
+        parse_counts(&response).ok_or_else(|| failed("the response contains no counts"))
     }
 }
 
 /// Extracts the counts from a Prometheus, Loki or Tempo response.
-fn counts(response: &Value) -> Option<Counts> {
+fn parse_counts(response: &Value) -> Option<Counts> {
     if let Some(result) = response["data"]["result"].as_array() {
         let counts = result.iter().map(|row| {
             let labels = row["metric"].as_object()?.iter();
             let labels = labels.map(|(name, value)| (&**name, value));
-            Some((group(labels), row["value"][1].as_str()?.parse().ok()?))
+            Some((
+                format_selector(labels),
+                row["value"][1].as_str()?.parse().ok()?,
+            ))
         });
         return counts.collect();
     }
@@ -228,13 +244,16 @@ fn counts(response: &Value) -> Option<Counts> {
             let value = label["value"].as_object()?.values().next()?;
             Some((label["key"].as_str()?, value))
         });
-        Some((group(labels), row["value"].as_f64().unwrap_or_default()))
+        Some((
+            format_selector(labels),
+            row["value"].as_f64().unwrap_or_default(),
+        ))
     });
     counts.collect()
 }
 
 /// Formats labels as a selector.
-fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
+fn format_selector<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     let labels: BTreeMap<&str, &Value> = labels.collect();
     let labels: Vec<String> = labels
         .iter()
@@ -244,37 +263,44 @@ fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
 }
 
 /// Writes the groups in which the two sides differ. Returns `true` if there are none.
-fn describe(
-    what: &str,
+fn report_differences(
+    measure: &str,
     names: [&str; 2],
     (one, other): &(Counts, Counts),
     tolerance: f64,
     text: &mut String,
 ) -> bool {
     let groups: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
-    let of = |counts: &Counts, group: &String| counts.get(group).copied().unwrap_or_default();
+    let count_in = |counts: &Counts, group: &String| counts.get(group).copied().unwrap_or_default();
     let rows = groups
         .iter()
-        .map(|group| (*group, of(one, group), of(other, group)));
+        .map(|group| (*group, count_in(one, group), count_in(other, group)));
     let differs =
         |(_, one, other): &(_, f64, f64)| (one - other).abs() * 100.0 > tolerance * one.max(*other);
     let mut different: Vec<(&String, f64, f64)> = rows.filter(differs).collect();
     different.sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
+
     // An empty float sum is -0.
     let total = |counts: &Counts| counts.values().sum::<f64>() + 0.0;
     let _ = writeln!(
         text,
-        "{what}: {} and {} in total; {} of {} groups differ",
+        "{measure}: {} and {} in total; {} of {} groups differ",
         total(one),
         total(other),
         different.len(),
         groups.len()
     );
+
     if !different.is_empty() {
-        let _ = writeln!(text, "  {:>14} {:>14}", plain(names[0]), plain(names[1]));
+        let _ = writeln!(
+            text,
+            "  {:>14} {:>14}",
+            escape_control(names[0]),
+            escape_control(names[1])
+        );
     }
     for (group, one, other) in different.iter().take(GROUPS_MAX) {
-        let _ = writeln!(text, "  {one:>14} {other:>14}  {}", plain(group));
+        let _ = writeln!(text, "  {one:>14} {other:>14}  {}", escape_control(group));
     }
     if let Some(more) = different
         .len()
@@ -294,7 +320,7 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn options(arguments: &[&str]) -> CompareOptions {
+    fn parse_options(arguments: &[&str]) -> CompareOptions {
         let arguments = ["corten", "compare"].iter().chain(arguments);
         match Cli::parse_from(arguments).command {
             Command::Compare(options) => options,
@@ -308,28 +334,46 @@ mod tests {
             let rows = rows
                 .iter()
                 .map(|(job, count)| json!({"metric": {"job": job}, "value": [1, count]}));
-            counts(&json!({"data": {"result": rows.collect::<Vec<_>>()}})).unwrap()
+            parse_counts(&json!({"data": {"result": rows.collect::<Vec<_>>()}})).unwrap()
         };
         let one = response(&[("a", "1000"), ("b", "50"), ("c\u{1b}", "7")]);
         let other = response(&[("a", "1009"), ("b", "60")]);
         let mut text = String::new();
         let counted = (one, other);
-        assert!(!describe("lines", ["old", "new"], &counted, 1.0, &mut text));
+        assert!(!report_differences(
+            "lines",
+            ["old", "new"],
+            &counted,
+            1.0,
+            &mut text
+        ));
         let expected = "lines: 1057 and 1069 in total; 2 of 3 groups differ\n             old            new\n              \
                         50             60  {job=\"b\"}\n               7              0  {job=\"c\\u001b\"}\n";
         assert_eq!(text, expected);
-        assert!(describe(
+        assert!(report_differences(
             "lines",
             ["old", "new"],
             &counted,
             100.0,
             &mut text
         ));
-        assert!(!describe("lines", ["old", "new"], &counted, 0.0, &mut text));
+        assert!(!report_differences(
+            "lines",
+            ["old", "new"],
+            &counted,
+            0.0,
+            &mut text
+        ));
 
         text.clear();
         let nothing = (Counts::new(), counted.1);
-        assert!(!describe("lines", ["old", "new"], &nothing, 1.0, &mut text));
+        assert!(!report_differences(
+            "lines",
+            ["old", "new"],
+            &nothing,
+            1.0,
+            &mut text
+        ));
         assert!(text.starts_with("lines: 0 and 1069 in total"), "{text}");
     }
 
@@ -339,7 +383,7 @@ mod tests {
             {"labels": [{"key": "resource.service.name", "value": {"stringValue": "shop"}}], "value": 3.0},
             {"labels": []},
         ]});
-        let found = counts(&response).unwrap();
+        let found = parse_counts(&response).unwrap();
         let expected = [("{resource.service.name=\"shop\"}", 3.0), ("{}", 0.0)];
         assert_eq!(
             found,
@@ -347,13 +391,13 @@ mod tests {
                 .map(|(group, count)| (group.to_owned(), count))
                 .into()
         );
-        assert_eq!(counts(&json!({"metrics": {}})), Some(Counts::new()));
-        assert_eq!(counts(&json!({"status": "error"})), None);
+        assert_eq!(parse_counts(&json!({"metrics": {}})), Some(Counts::new()));
+        assert_eq!(parse_counts(&json!({"status": "error"})), None);
     }
 
     #[test]
     fn builds_backend_queries() {
-        let options = options(&[
+        let options = parse_options(&[
             "metrics",
             "http://h/prometheus",
             "--tenants=a,b",
@@ -367,12 +411,12 @@ mod tests {
                         count by (__name__, job, app) ({__name__=~\".+\"}), \
                         \"metric\", \"$1\", \"__name__\", \"(.+)\")[3600s:1m]))";
         assert_eq!(queries, [expected]);
-        let path = path(&options, "a b", Duration::from_secs(7200));
+        let path = query_path(&options, "a b", Duration::from_secs(7200));
         assert_eq!(
             path,
             "/api/v1/query?query=a+b&time=7200&start=3600&end=7200"
         );
-        let [one, other] = sides(&options).unwrap();
+        let [one, other] = build_sides(&options).unwrap();
         assert_eq!((&*one.name, &*other.name), ("a", "b"));
         assert_eq!(other.headers["x-scope-orgid"], "b");
     }
@@ -394,9 +438,9 @@ mod tests {
             r#"--other-selector={via="corten"}"#,
         ];
         let mut arguments = vec!["metrics", &*url];
-        assert!(run_queries(&options(&arguments)).await.is_err());
+        assert!(run_queries(&parse_options(&arguments)).await.is_err());
         arguments.extend(selectors);
-        let (text, is_same) = run_queries(&options(&arguments)).await.unwrap();
+        let (text, is_same) = run_queries(&parse_options(&arguments)).await.unwrap();
         assert!(!is_same && text.contains("5 and 4 in total"), "{text}");
         assert!(text.contains(r#"{via="corten"}"#), "{text}");
     }

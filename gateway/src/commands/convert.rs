@@ -16,17 +16,18 @@ use crate::{app, cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
 pub fn convert(options: &ConvertOptions) -> ExitCode {
-    match run(options) {
+    match convert_file(options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => fail(reason),
     }
 }
 
-fn run(options: &ConvertOptions) -> Result<(), CommandError> {
+fn convert_file(options: &ConvertOptions) -> Result<(), CommandError> {
     if options.file.is_dir() {
-        let folder = options.file.display();
-        return Err(format!("{folder} is a directory; specify a file").into());
+        let directory = options.file.display();
+        return Err(format!("{directory} is a directory; specify a file").into());
     }
+
     let mut conversion = if options.collector_files.is_empty() {
         let files = ConfigSources::new(Some(options.file.clone())).read()?;
         let flags: Vec<_> = options.extra_args.split_whitespace().collect();
@@ -34,21 +35,23 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
             options.source_format.into(),
             files[0].text(),
             &flags,
-            exists,
+            is_implemented,
             &|pattern| read_matching(&options.file, pattern),
         )
     } else {
         collector_sources::require_format(Some(options.source_format.into()))?;
         let documents = collector_sources::read_documents(&options.collector_files, &[])?;
-        ::convert::convert_merged(&documents, CollectorOptions::default(), exists)
+        ::convert::convert_merged(&documents, CollectorOptions::default(), is_implemented)
     };
+
     let flag = conversion.text.as_deref().and_then(needed_flag);
     conversion.diagnostics.extend(flag);
     let invalid = conversion.text.as_deref().and_then(validation_warning);
     conversion.diagnostics.extend(invalid);
+
     let report = conversion.report(options.bypass_errors);
     if let Some(path) = &options.report {
-        write(path, &report)?;
+        write_file(path, &report)?;
     }
     let Some(text) = conversion.accepted(options.bypass_errors) else {
         return Err(report.trim_end().into());
@@ -56,6 +59,7 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
     for diagnostic in &conversion.diagnostics {
         let _ = writeln!(io::stderr(), "{diagnostic}");
     }
+
     let text = bypassed_comment(&conversion.diagnostics) + text;
     match &options.output {
         Some(path) => {
@@ -64,7 +68,7 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
                 path,
                 &text,
             )?;
-            write(path, &text)?;
+            write_file(path, &text)?;
         }
         None => write_out(&text)?,
     }
@@ -75,9 +79,9 @@ fn run(options: &ConvertOptions) -> Result<(), CommandError> {
 fn bypassed_comment(diagnostics: &[Diagnostic]) -> String {
     let bypassed = diagnostics
         .iter()
-        .filter(|it| it.level >= DiagnosticLevel::Inexact);
+        .filter(|diagnostic| diagnostic.level >= DiagnosticLevel::Inexact);
     let lines: Vec<_> = bypassed
-        .map(|it| it.to_string().replace(char::is_control, " "))
+        .map(|diagnostic| diagnostic.to_string().replace(char::is_control, " "))
         .collect();
     if lines.is_empty() {
         return String::new();
@@ -108,7 +112,7 @@ pub(super) fn read_matching(source: &Path, pattern: &str) -> io::Result<Vec<(Pat
 }
 
 /// Whether Corten implements this component.
-pub(super) fn exists(component: &str) -> bool {
+pub(super) fn is_implemented(component: &str) -> bool {
     registry::REGISTRY.has(component)
 }
 
@@ -118,7 +122,8 @@ fn needed_flag(text: &str) -> Option<Diagnostic> {
     let blocks = file.body.blocks().map(|block| block.name.dotted());
     let definitions = blocks.filter_map(|name| registry::REGISTRY.definition(&name));
     let least = definitions.min_by_key(|definition| definition.stability)?;
-    let (name, level) = (least.name, least.stability.as_str());
+    let name = least.name;
+    let level = least.stability.as_str();
     (least.stability < Stability::GenerallyAvailable).then(|| Diagnostic {
         level: DiagnosticLevel::Warning,
         line: None,
@@ -139,7 +144,7 @@ fn validation_warning(text: &str) -> Option<Diagnostic> {
     })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
+fn write_file(path: &Path, text: &str) -> Result<(), String> {
     fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 

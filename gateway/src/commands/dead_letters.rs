@@ -17,13 +17,13 @@ pub(super) fn dead_letters(command: &DeadLettersCommand) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
-    match runtime.block_on(run(command)) {
+    match runtime.block_on(run_command(command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => fail(reason),
     }
 }
 
-async fn run(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
+async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
     let (DeadLettersCommand::List(options)
     | DeadLettersCommand::Export(options)
     | DeadLettersCommand::Replay(options)
@@ -34,6 +34,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
         tenant: options.tenant.clone(),
         ids: options.ids.iter().cloned().collect(),
     };
+
     let changes = matches!(
         command,
         DeadLettersCommand::Replay(_) | DeadLettersCommand::Remove(_)
@@ -44,33 +45,37 @@ async fn run(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
                 .into(),
         );
     }
-    let log = open(options)?;
-    let letters = DeadLetters::new(log.clone());
+
+    let wal = open_wal(options)?;
+    let letters = DeadLetters::new(wal.clone());
     let written = match command {
-        DeadLettersCommand::List(_) => print_letters(letters.scan(&selection), line).await,
-        DeadLettersCommand::Export(_) => print_letters(letters.scan(&selection), object).await,
+        DeadLettersCommand::List(_) => print_letters(letters.scan(&selection), format_line).await,
+        DeadLettersCommand::Export(_) => print_letters(letters.scan(&selection), format_json).await,
         DeadLettersCommand::Replay(_) => {
-            let _shown = super::progress::spinner("replaying");
+            let _spinner = super::progress::spinner("replaying");
             let moved = letters.replay(&selection).await?;
-            let (letters, items) = (moved.letters, moved.items);
+            let letters = moved.letters;
+            let items = moved.items;
             write_out(&format!(
                 "{letters} dead letters with {items} items were requeued\n"
             ))
         }
         DeadLettersCommand::Remove(_) => {
             let moved = letters.remove(&selection).await?;
-            let (letters, items) = (moved.letters, moved.items);
+            let letters = moved.letters;
+            let items = moved.items;
             write_out(&format!(
                 "{letters} dead letters with {items} items were removed\n"
             ))
         }
     };
-    log.close();
+
+    wal.close();
     written
 }
 
 /// Opens an existing WAL.
-fn open(options: &DeadLetterFilter) -> Result<wal::Wal, String> {
+fn open_wal(options: &DeadLetterFilter) -> Result<wal::Wal, String> {
     let path = &options.storage;
     if !path.join("store").is_dir() {
         let path = path.display();
@@ -96,8 +101,9 @@ async fn print_letters(
 }
 
 /// Formats a dead letter as one tab-separated line.
-fn line(component: &str, letter: &DeadLetter) -> String {
-    let (id, key) = (letter.id(), &letter.key);
+fn format_line(component: &str, letter: &DeadLetter) -> String {
+    let id = letter.id();
+    let key = &letter.key;
     let refused_at = humantime::format_rfc3339_millis(letter.refused_at);
     let DeadLetter {
         items,
@@ -105,10 +111,11 @@ fn line(component: &str, letter: &DeadLetter) -> String {
         words,
         ..
     } = letter;
-    let (signal, tenant) = (key.signal.as_str(), &key.tenant);
+    let signal = key.signal.as_str();
+    let tenant = &key.tenant;
     format!("{id}\t{refused_at}\t{component}\t{signal}\t{tenant}\t{items} items\t{reason}\t{words}")
 }
 
-fn object(component: &str, letter: &DeadLetter) -> String {
+fn format_json(component: &str, letter: &DeadLetter) -> String {
     letter.to_json(component, true).to_string()
 }

@@ -19,6 +19,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
+
     let mut demo = loadtest::demo::DemoOptions::new(gateway);
     demo.duration = options.duration;
     demo.keep = options.keep;
@@ -28,6 +29,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
     if let Some(seed) = options.seed {
         demo.seed = seed;
     }
+
     match runtime.block_on(loadtest::demo::run(&demo, &mut std::io::stdout())) {
         Ok(report) if report.passed() => ExitCode::SUCCESS,
         Ok(report) => fail(report.failures().join("\n")),

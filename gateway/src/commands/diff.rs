@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the diff of two texts.
 pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<DiffLine<'t>> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<&str> = old.lines().collect();
+    let new: Vec<&str> = new.lines().collect();
     let diff = TextDiff::configure()
         .timeout(TIMEOUT)
         .diff_slices(&old, &new);
@@ -37,7 +38,7 @@ mod tests {
 
     use super::*;
 
-    fn shown(old: &str, new: &str) -> String {
+    fn format_diff(old: &str, new: &str) -> String {
         lines(old, new)
             .into_iter()
             .map(|line| match line {
@@ -60,7 +61,7 @@ mod tests {
             ("", "a\nb", "+a+b"),
             ("a\nb", "", "-a-b"),
         ] {
-            assert_eq!(shown(old, new), expected, "{old:?} {new:?}");
+            assert_eq!(format_diff(old, new), expected, "{old:?} {new:?}");
         }
     }
 
@@ -70,8 +71,10 @@ mod tests {
             old in proptest::collection::vec("[a-c]", 0..60),
             new in proptest::collection::vec("[a-c]", 0..60),
         ) {
-            let (old, new) = (old.join("\n"), new.join("\n"));
-            let (mut left, mut right) = (Vec::new(), Vec::new());
+            let old = old.join("\n");
+            let new = new.join("\n");
+            let mut left = Vec::new();
+            let mut right = Vec::new();
             for line in lines(&old, &new) {
                 match line {
                     DiffLine::Both(text) => {

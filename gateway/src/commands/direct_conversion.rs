@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeSet, env, path::Path};
 
 use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
 
-use super::convert::{exists, read_matching};
+use super::convert::{is_implemented, read_matching};
 use crate::cli::{ConfigOptions, StabilityLevel};
 
 pub(super) fn convert(
@@ -16,13 +16,14 @@ pub(super) fn convert(
 ) -> ConversionResult {
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
     let all_text = RefCell::new(text.to_owned());
-    let mut conversion = ::convert::convert_with_files(format, text, &flags, exists, &|pattern| {
-        let files = read_matching(path, pattern)?;
-        all_text
-            .borrow_mut()
-            .extend(files.iter().map(|(_, content)| content.as_str()));
-        Ok(files)
-    });
+    let mut conversion =
+        ::convert::convert_with_files(format, text, &flags, is_implemented, &|pattern| {
+            let files = read_matching(path, pattern)?;
+            all_text
+                .borrow_mut()
+                .extend(files.iter().map(|(_, content)| content.as_str()));
+            Ok(files)
+        });
 
     if format == Format::Filebeat {
         report_unset_variables(&all_text.borrow(), &mut conversion);
@@ -32,7 +33,7 @@ pub(super) fn convert(
     let may_use_records = matches!(options.stability, StabilityLevel::Experimental)
         && conversion.runnable(false).is_some();
     if format == Format::Fluentbit && flags.is_empty() && !may_use_records {
-        let lines = ::convert::convert_fluent_bit_lines(text, exists);
+        let lines = ::convert::convert_fluent_bit_lines(text, is_implemented);
         if lines.runnable(options.bypass_conversion_errors).is_some() {
             return lines;
         }

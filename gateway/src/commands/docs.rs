@@ -20,22 +20,23 @@ use crate::{
 pub fn docs(options: &DocsOptions) -> ExitCode {
     let done = match options {
         DocsOptions {
-            man: Some(folder), ..
-        } => write_manual(folder).map_err(Into::into),
-        DocsOptions {
-            output: Some(folder),
+            man: Some(directory),
             ..
-        } => write_all(folder).map_err(Into::into),
+        } => write_manual(directory).map_err(Into::into),
+        DocsOptions {
+            output: Some(directory),
+            ..
+        } => write_all(directory).map_err(Into::into),
         DocsOptions {
             name: Some(name), ..
-        } => page(name).map_err(Into::into).and_then(|page| {
+        } => find_page(name).map_err(Into::into).and_then(|page| {
             if io::stdout().is_terminal() {
                 write_out(&reference::terminal::plain_text(&page))
             } else {
                 write_out(&page)
             }
         }),
-        _ => write_out(&names()),
+        _ => write_out(&list_pages()),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -44,15 +45,17 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
 }
 
 /// Returns the page of a component or of the command line, or the sections on a nested block.
-fn page(name: &str) -> Result<String, String> {
+fn find_page(name: &str) -> Result<String, String> {
     let file = format!("{name}.md");
     let mut pages = reference::pages();
     if let Some(at) = pages.iter().position(|(other, _)| *other == file) {
         return Ok(pages.swap_remove(at).1);
     }
+
     if REGISTRY.has(name) {
-        let what = "is part of the language and has no reference page; see docs/process/modules.md";
-        return Err(format!("{name} {what}"));
+        let reason =
+            "is part of the language and has no reference page; see docs/process/modules.md";
+        return Err(format!("{name} {reason}"));
     }
     if let Some(known) = REGISTRY.known(name) {
         return Err(match known.reason {
@@ -60,6 +63,7 @@ fn page(name: &str) -> Result<String, String> {
             None => format!("{name} exists in Alloy; Corten does not have it yet"),
         });
     }
+
     let sections = pages.iter().filter_map(|(file, page)| {
         let section = reference::terminal::block_section(page, name)?;
         Some(format!("# {}\n\n{section}", file.trim_end_matches(".md")))
@@ -68,6 +72,7 @@ fn page(name: &str) -> Result<String, String> {
     if !sections.is_empty() {
         return Ok(sections.join("\n"));
     }
+
     let names = TABLE.iter().map(|definition| definition.name);
     let help = did_you_mean(name, names).map_or_else(
         || "run `corten docs` to list all names".to_owned(),
@@ -77,7 +82,7 @@ fn page(name: &str) -> Result<String, String> {
 }
 
 /// Lists the pages, one per line.
-fn names() -> String {
+fn list_pages() -> String {
     let width = TABLE.iter().map(|definition| definition.name.len()).max();
     let width = width.unwrap_or_default();
     let line = |definition: &crate::graph::Definition| {
@@ -92,32 +97,32 @@ fn names() -> String {
 }
 
 /// Writes `corten.1` and a man page for each subcommand.
-fn write_manual(folder: &Path) -> Result<(), String> {
-    fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(cli::command(), folder))
-        .map_err(|error| failed(folder, error))
+fn write_manual(directory: &Path) -> Result<(), String> {
+    fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(cli::command(), directory))
+        .map_err(|error| write_error(directory, error))
 }
 
-fn failed(path: &Path, error: io::Error) -> String {
+fn write_error(path: &Path, error: io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
-fn write_all(folder: &Path) -> Result<(), String> {
-    fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
+fn write_all(directory: &Path) -> Result<(), String> {
+    fs::create_dir_all(directory).map_err(|error| write_error(directory, error))?;
     let pages = reference::pages();
     for (name, text) in &pages {
-        let path = folder.join(name);
-        fs::write(&path, text).map_err(|error| failed(&path, error))?;
+        let path = directory.join(name);
+        fs::write(&path, text).map_err(|error| write_error(&path, error))?;
     }
-    for stale in stale(folder, &pages) {
-        fs::remove_file(&stale).map_err(|error| failed(&stale, error))?;
+    for stale in stale_pages(directory, &pages) {
+        fs::remove_file(&stale).map_err(|error| write_error(&stale, error))?;
     }
     Ok(())
 }
 
 /// Returns the generated pages whose component no longer exists. Other files are ignored.
-fn stale(folder: &Path, pages: &[(String, String)]) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+fn stale_pages(directory: &Path, pages: &[(String, String)]) -> Vec<PathBuf> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
     let is_stale = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         !pages.iter().any(|(page, _)| *page == name)

@@ -19,7 +19,7 @@ use crate::cli::FmtOptions;
     reason = "every file is processed, even if an earlier one fails"
 )]
 pub fn fmt(options: &FmtOptions) -> ExitCode {
-    let mut is_well = true;
+    let mut succeeded = true;
     for path in &options.paths {
         if options.write && path == Path::new("-") {
             return fail("--write cannot be used with standard input");
@@ -27,21 +27,22 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
         let done = ConfigSources::new(Some(path.clone()))
             .read()
             .and_then(|files| {
-                let done = files.iter().map(|file| format(options, file));
+                let done = files.iter().map(|file| format_file(options, file));
                 done.fold(Ok(true), |all, one| {
-                    let (all, one) = (all?, one?);
+                    let all = all?;
+                    let one = one?;
                     Ok::<_, CommandError>(all && one)
                 })
             });
         match done {
-            Ok(is_same) => is_well &= is_same,
+            Ok(is_same) => succeeded &= is_same,
             Err(reason) => {
                 fail(reason);
-                is_well = false;
+                succeeded = false;
             }
         }
     }
-    if is_well {
+    if succeeded {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -49,7 +50,7 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
 }
 
 /// Formats one file. Returns `false` if `--test` finds it unformatted.
-fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandError> {
+fn format_file(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandError> {
     let (file, diagnostics) = syntax::parse(source);
     if diagnostics.has_errors() {
         return Err(diagnostics.render().into());
@@ -65,7 +66,7 @@ fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandErro
             return Ok(is_same);
         }
         (_, true) if is_same => Ok(()),
-        (_, true) => replace(Path::new(name), &printed),
+        (_, true) => replace_file(Path::new(name), &printed),
         _ => io::stdout().write_all(printed.as_bytes()),
     };
     match written {
@@ -75,19 +76,19 @@ fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandErro
 }
 
 /// Replaces a file's contents, atomically if its ownership can be preserved.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     let target = fs::canonicalize(path)?;
-    let mut beside = target.clone().into_os_string();
-    beside.push(".formatting");
+    let mut temporary = target.clone().into_os_string();
+    temporary.push(".formatting");
     let replaced = fs::metadata(&target).and_then(|before| {
-        fs::write(&beside, text)?;
+        fs::write(&temporary, text)?;
         // Set the mode last, because chown clears the setuid and setgid bits.
-        chown(&beside, Some(before.uid()), Some(before.gid()))?;
-        fs::set_permissions(&beside, before.permissions())?;
-        fs::rename(&beside, &target)
+        chown(&temporary, Some(before.uid()), Some(before.gid()))?;
+        fs::set_permissions(&temporary, before.permissions())?;
+        fs::rename(&temporary, &target)
     });
     if replaced.is_err() {
-        let _ = fs::remove_file(&beside);
+        let _ = fs::remove_file(&temporary);
         return fs::write(&target, text);
     }
     Ok(())
@@ -101,17 +102,17 @@ mod tests {
 
     #[test]
     fn replace_preserves_owner_and_mode() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.alloy");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.alloy");
         fs::write(&path, "a").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         // Only root can change to an arbitrary group.
         let is_given = chown(&path, None, Some(12)).is_ok();
-        replace(&path, "b").unwrap();
+        replace_file(&path, "b").unwrap();
         let after = fs::metadata(&path).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "b");
         assert_eq!(after.mode() & 0o777, 0o640);
         assert_eq!(after.gid() == 12, is_given);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -9,7 +9,7 @@ use wal::offline::{self, Adopted};
 
 use super::{
     CommandError,
-    admin::{AdminClient, plain, wait},
+    admin::{AdminClient, block_on, escape_control},
     write_out,
 };
 use crate::{
@@ -25,7 +25,7 @@ pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandE
     let milliseconds = options.timeout.as_millis();
     let path = format!("/api/v0/cluster/decommission?timeout={milliseconds}ms");
     let admin = AdminClient::at(&options.node.server).without_timeout();
-    let (status, body) = wait(admin.post_bytes(&path, Bytes::new()))?;
+    let (status, body) = block_on(admin.post_bytes(&path, Bytes::new()))?;
     let summary: HandoffSummary =
         serde_json::from_slice(&body).map_err(|_| admin.status_error(status, &body))?;
     require_complete(&summary)?;
@@ -37,25 +37,28 @@ pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandE
 
 /// Sends the queued data of the WAL in `from` to a running gateway.
 pub(super) fn adopt(from: &Path, server: &str) -> Result<Adopted, CommandError> {
-    wait(async {
+    block_on(async {
         let admin = AdminClient::at(server);
         // An empty chunk checks the address and the login before the source is changed.
         let (status, body) = admin.post_bytes(ADOPT_PATH, Bytes::new()).await?;
         if status != StatusCode::OK {
             return Err(CommandError::from(admin.status_error(status, &body)));
         }
+
         let path = from.to_owned();
         let repaired = tokio::task::spawn_blocking(move || offline::repair(&path)).await??;
         let mut options = wal::Options::new(from);
         // The source is only emptied, so it needs no reserve.
         options.disk_reserve_bytes = 0;
         let source = wal::Wal::open(options)?;
+
         let handovers = HandoverTimes::of_storage(from).await;
         let summary = HandoffSource::new(&source, handovers, &admin)
             .run(Duration::MAX)
             .await;
         let damage = source.stats().damage;
         source.close();
+
         require_complete(&summary)?;
         let taken = wal::Counts {
             records: summary.records,
@@ -81,7 +84,7 @@ fn require_complete(summary: &HandoffSummary) -> Result<(), CommandError> {
     for (destination, error) in &summary.errors {
         let _ = write!(message, "\n  {destination}: {error}");
     }
-    Err(plain(&message).into())
+    Err(escape_control(&message).into())
 }
 
 impl HandoffTarget for AdminClient<'_> {

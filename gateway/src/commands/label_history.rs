@@ -34,7 +34,7 @@ pub(super) fn keep_labels(
 
     let path = storage.join(FILE_NAME);
     let previous = load_history(&path)?;
-    let (text, history) = relabel(format, file, &previous);
+    let (text, history) = restore_labels(format, file, &previous);
     if history != previous
         && let Err(error) = write_history(&path, &history)
     {
@@ -60,13 +60,13 @@ pub(super) fn keep_output_labels(
     if previous.is_empty() && output.is_file() {
         let replaced = fs::read(output)
             .map_err(|error| format!("cannot read {}: {error}", output.display()))?;
-        (_, previous) = relabel(format, &SourceFile::from_bytes("", &replaced), &[]);
+        (_, previous) = restore_labels(format, &SourceFile::from_bytes("", &replaced), &[]);
     }
     if previous.is_empty() || !has_unstable_labels(&format) {
         return Ok(text.to_owned());
     }
 
-    let (text, history) = relabel(format, &SourceFile::new("", text), &previous);
+    let (text, history) = restore_labels(format, &SourceFile::new("", text), &previous);
     if history != previous {
         write_history(&path, &history)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -105,7 +105,7 @@ fn write_history(path: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
 }
 
 /// Returns the relabelled text and the new history.
-fn relabel(
+fn restore_labels(
     format: Format,
     file: &SourceFile,
     previous: &[ComponentIdentity],

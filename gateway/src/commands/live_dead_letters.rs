@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::{
     CommandError,
-    admin::{AdminClient, wait},
+    admin::{AdminClient, block_on},
     fail,
-    offline::table,
-    queue::{cell, query},
+    offline::format_table,
+    queue::{filter_query, format_cell},
     write_out,
 };
 use crate::cli::{LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions};
@@ -20,19 +20,20 @@ const TABLE_ROWS_MAX: usize = 10_000;
 
 /// Runs a subcommand of `corten dead-letters`.
 pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
-    wait(run(&options.command)).map_or_else(fail, |()| ExitCode::SUCCESS)
+    block_on(run_command(&options.command)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn run(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
+async fn run_command(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
     let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
     let admin = AdminClient::at(&filter.filter.node.server).without_timeout();
-    let selection = selection(filter);
+    let selection = selection_query(filter);
     if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
         return Err(
             "select dead letters with --component, --signal, --tenant, --id or --all".into(),
         );
     }
+
     let path = format!("/api/v0/dead-letters?{selection}");
     match command {
         List(_) => print_tables(&admin, &path).await,
@@ -42,9 +43,11 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
         }
         Replay(_) => {
             let path = format!("/api/v0/dead-letters/replay?{selection}");
-            write_out(&summary("requeued", &admin.post(&path).await?))
+            write_out(&format_summary("requeued", &admin.post(&path).await?))
         }
-        Remove { yes: true, .. } => write_out(&summary("deleted", &admin.delete(&path).await?)),
+        Remove { yes: true, .. } => {
+            write_out(&format_summary("deleted", &admin.delete(&path).await?))
+        }
         Remove { yes: false, .. } => {
             print_tables(&admin, &path).await?;
             Err(
@@ -54,14 +57,14 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
     }
 }
 
-fn selection(filter: &LiveDeadLetterFilter) -> String {
+fn selection_query(filter: &LiveDeadLetterFilter) -> String {
     let ids = filter.ids.join(",");
     let ids = (!ids.is_empty()).then_some(("id", ids.as_str()));
     let more: Vec<_> = ids
         .into_iter()
         .chain(filter.all.then_some(("all", "true")))
         .collect();
-    query(filter.component.as_deref(), &filter.filter, &more)
+    filter_query(filter.component.as_deref(), &filter.filter, &more)
 }
 
 /// Passes each letter to `visit` as it arrives. Every line of the JSON array holds whole letters.
@@ -128,12 +131,13 @@ fn letter_table(letters: &[Value]) -> String {
         "reason",
         "message",
     ];
-    let row = |letter: &Value| fields.map(|field| cell(&letter[field]));
-    table(header, letters.iter().map(row).collect())
+    let row = |letter: &Value| fields.map(|field| format_cell(&letter[field]));
+    format_table(header, letters.iter().map(row).collect())
 }
 
-fn summary(effect: &str, response: &Value) -> String {
-    let (letters, items) = (&response["letters"], &response["items"]);
+fn format_summary(effect: &str, response: &Value) -> String {
+    let letters = &response["letters"];
+    let items = &response["items"];
     let summary = format!("dead letters {effect}: {letters} (items: {items})\n");
     match response["warning"].as_str() {
         Some(warning) => format!("{summary}warning: {warning}\n"),

@@ -19,21 +19,25 @@ pub(super) fn initial(files: &[SourceFile]) -> LogSettings {
         let block = file
             .body
             .blocks()
-            .find(|it| it.name.dotted() == "logging")?;
+            .find(|block| block.name.dotted() == "logging")?;
         Some(LogSettings {
-            level: constant(source, block, "level").unwrap_or_default(),
-            format: constant(source, block, "format").unwrap_or_default(),
+            level: evaluate_constant(source, block, "level").unwrap_or_default(),
+            format: evaluate_constant(source, block, "format").unwrap_or_default(),
         })
     };
     files.iter().find_map(of_file).unwrap_or_default()
 }
 
 /// Evaluates an attribute with only the standard library in scope.
-fn constant<T: FromValue>(source: &SourceFile, block: &Block, name: &str) -> Option<T> {
-    let attribute = block.body.statements.iter().find_map(|it| match it {
-        Statement::Attribute(attribute) if attribute.name.text == name => Some(attribute),
-        _ => None,
-    })?;
+fn evaluate_constant<T: FromValue>(source: &SourceFile, block: &Block, name: &str) -> Option<T> {
+    let attribute = block
+        .body
+        .statements
+        .iter()
+        .find_map(|statement| match statement {
+            Statement::Attribute(attribute) if attribute.name.text == name => Some(attribute),
+            _ => None,
+        })?;
     let library = standard_library();
     let value = Evaluator::new(source, &EmptyScope, &library).evaluate(&attribute.value);
     T::from_value(&value.ok()?).ok()

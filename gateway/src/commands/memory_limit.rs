@@ -15,12 +15,14 @@ pub(super) fn limit_state(
     budget: StateBudget,
     options: &RunOptions,
 ) -> impl FnMut(u64) + Send + use<> {
-    let (fixed, configured) = (options.state_budget, options.memory_limit);
+    let fixed = options.state_budget;
+    let configured = options.memory_limit;
     if let Some(bytes) = fixed {
         budget.set_limit(bytes);
     }
     let read = move || configured.or_else(|| memory_limit(Path::new("/")));
-    let (mut limit, mut read_at) = (read(), Instant::now());
+    let mut limit = read();
+    let mut read_at = Instant::now();
     move |resident| {
         if read_at.elapsed() >= REFRESH_INTERVAL {
             (limit, read_at) = (read().or(limit), Instant::now());

@@ -31,7 +31,7 @@ pub(super) fn list(options: &WalLocation) -> ExitCode {
         Ok(contents) => contents,
         Err(error) => return report_open_error(&options.storage, error),
     };
-    print(
+    print_report(
         options.output,
         || contents_text(&contents),
         || contents_json(&contents),
@@ -46,7 +46,7 @@ pub(super) fn check(options: &WalLocation) -> ExitCode {
         Err(error) => return fail(error),
     };
     let sound = check.is_sound();
-    print(
+    print_report(
         options.output,
         || check_text(&check),
         || check_json(&check),
@@ -60,6 +60,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
         Ok(contents) => contents.queues.into_iter().map(|queue| queue.stats),
         Err(error) => return report_open_error(&options.storage, error),
     };
+
     let is_wanted = |name: &String| options.queues.is_empty() || options.queues.contains(name);
     let wanted: Vec<_> = present.filter(|queue| is_wanted(&queue.name)).collect();
     // On a terminal, the printed records already show the progress.
@@ -69,6 +70,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
     if queues.is_empty() {
         queues.extend(wanted.into_iter().map(|queue| queue.name));
     }
+
     let mut out = BufWriter::new(io::stdout().lock());
     let mut damage = Vec::new();
     for queue in queues {
@@ -85,6 +87,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
         }
     }
     drop(bar);
+
     if let Err(error) = out.flush() {
         return fail(format!("cannot write to standard output: {error}"));
     }
@@ -102,7 +105,7 @@ pub(super) fn repair(options: &WalLocation) -> ExitCode {
         Err(error) => return fail(error),
     };
     let whole = repaired.lost == 0;
-    print(
+    print_report(
         options.output,
         || repaired_text(&repaired),
         || repaired_json(&repaired),
@@ -121,7 +124,7 @@ pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
         Err(error) => return fail(error),
     };
     let whole = adopted.repaired.lost == 0 && adopted.damage.is_empty();
-    print(
+    print_report(
         options.log.output,
         || adopted_text(&adopted),
         || adopted_json(&adopted),
@@ -149,7 +152,7 @@ fn adopt_offline(options: &AdoptOptions) -> Result<Adopted, OfflineError> {
     )
 }
 
-fn print(
+fn print_report(
     output: OutputFormat,
     text: impl FnOnce() -> String,
     json: impl FnOnce() -> Value,
@@ -168,9 +171,9 @@ fn print(
 
 /// Reports that the WAL could not be opened, with a repair hint if it is corrupt.
 fn report_open_error(storage: &Path, error: OfflineError) -> ExitCode {
-    let damaged = matches!(error, OfflineError::Damaged { .. });
+    let is_corrupt = matches!(error, OfflineError::Damaged { .. });
     let code = fail(&error);
-    if damaged {
+    if is_corrupt {
         let path = storage.display();
         fail(format!(
             "to repair it, run `corten wal repair --storage.path={path}`"
@@ -191,8 +194,9 @@ fn contents_text(contents: &Contents) -> String {
     let mut text = format!(
         "format {}, {closed}, {} on disk\n",
         contents.format,
-        size(contents.disk_bytes)
+        format_size(contents.disk_bytes)
     );
+
     let rows = contents.queues.iter().map(|queue| {
         let stats = &queue.stats;
         let dropped: u64 = stats.dropped.values().sum();
@@ -200,8 +204,8 @@ fn contents_text(contents: &Contents) -> String {
             stats.name.clone(),
             stats.records.to_string(),
             stats.items.to_string(),
-            size(stats.bytes),
-            stats.oldest.map_or_else(|| "-".to_owned(), rfc3339),
+            format_size(stats.bytes),
+            stats.oldest.map_or_else(|| "-".to_owned(), format_rfc3339),
             stats.delivered.to_string(),
             dropped.to_string(),
         ]
@@ -215,7 +219,8 @@ fn contents_text(contents: &Contents) -> String {
         "delivered",
         "dropped",
     ];
-    text.push_str(&table(head, rows.collect()));
+    text.push_str(&format_table(head, rows.collect()));
+
     if contents.request_keys > 0 {
         let _ = writeln!(
             text,
@@ -223,11 +228,11 @@ fn contents_text(contents: &Contents) -> String {
             contents.request_keys
         );
     }
-    for folder in &contents.quarantined {
+    for directory in &contents.quarantined {
         let _ = writeln!(
             text,
             "corrupt files are quarantined in {}",
-            folder.display()
+            directory.display()
         );
     }
     text
@@ -246,13 +251,14 @@ fn check_text(check: &Check) -> String {
         );
     }
     text.push_str(&corruption_text("corrupt", &check.damage));
-    let _ = writeln!(text, "intact: {}", counts(&check.whole));
+    let _ = writeln!(text, "intact: {}", format_counts(&check.whole));
+
     if check.is_sound() {
         text.push_str("all acknowledged data is intact\n");
         return text;
     }
     if check.lost.records > 0 {
-        let _ = writeln!(text, "lost: {}", counts(&check.lost));
+        let _ = writeln!(text, "lost: {}", format_counts(&check.lost));
     }
     if check.missing > 0 {
         let _ = writeln!(text, "missing from the end: {} records", check.missing);
@@ -268,15 +274,15 @@ fn repaired_text(repaired: &Repaired) -> String {
     let _ = writeln!(
         text,
         "recovered: {}\nalready delivered: {} records\npermanently lost: {} records",
-        counts(&repaired.salvaged),
+        format_counts(&repaired.salvaged),
         repaired.settled,
         repaired.lost
     );
-    for folder in &repaired.quarantined {
+    for directory in &repaired.quarantined {
         let _ = writeln!(
             text,
             "corrupt files are quarantined in {}",
-            folder.display()
+            directory.display()
         );
     }
     text
@@ -289,7 +295,7 @@ fn adopted_text(adopted: &Adopted) -> String {
         String::new()
     };
     text.push_str(&corruption_text("unreadable", &adopted.damage));
-    let _ = writeln!(text, "adopted: {}", counts(&adopted.taken));
+    let _ = writeln!(text, "adopted: {}", format_counts(&adopted.taken));
     text
 }
 
@@ -300,17 +306,17 @@ fn corruption_text(heading: &str, found: &[Corruption]) -> String {
     })
 }
 
-fn counts(counts: &Counts) -> String {
+fn format_counts(counts: &Counts) -> String {
     format!(
         "{} records, {} items, {}",
         counts.records,
         counts.items,
-        size(counts.bytes)
+        format_size(counts.bytes)
     )
 }
 
 /// Formats a table in which each column is as wide as its widest cell.
-pub(super) fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
+pub(super) fn format_table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     let mut text = String::new();
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
@@ -329,7 +335,7 @@ pub(super) fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> 
 }
 
 /// Formats a byte count with a binary unit.
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut amount = bytes as f64;
     let mut unit = 0;
@@ -342,7 +348,7 @@ fn size(bytes: u64) -> String {
     }
 }
 
-fn rfc3339(time: SystemTime) -> String {
+fn format_rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
@@ -357,12 +363,13 @@ fn contents_json(contents: &Contents) -> Value {
             "records": stats.records,
             "items": stats.items,
             "bytes": stats.bytes,
-            "oldest": stats.oldest.map(rfc3339),
+            "oldest": stats.oldest.map(format_rfc3339),
             "accepted": stats.accepted,
             "delivered": stats.delivered,
             "dropped": stats.dropped,
         })
     });
+
     let streams = contents.streams.iter().map(|stream| {
         json!({
             "number": stream.id,
@@ -377,6 +384,7 @@ fn contents_json(contents: &Contents) -> Value {
     let counters: serde_json::Map<String, Value> = counters
         .map(|(name, count)| (name.clone(), (*count).into()))
         .collect();
+
     json!({
         "format": contents.format,
         "closed": contents.closed,
@@ -463,14 +471,17 @@ mod tests {
             (3 << 19, "1.5 MiB"),
             (u64::MAX, "16777216.0 TiB"),
         ] {
-            assert_eq!(size(bytes), expected);
+            assert_eq!(format_size(bytes), expected);
         }
     }
 
     #[test]
     fn table_columns_are_aligned() {
         let rows = vec![["long name".to_owned(), "1".to_owned()]];
-        assert_eq!(table(["a", "b"], rows), "a          b\nlong name  1\n");
-        assert_eq!(table(["a", "b"], Vec::new()), "a  b\n");
+        assert_eq!(
+            format_table(["a", "b"], rows),
+            "a          b\nlong name  1\n"
+        );
+        assert_eq!(format_table(["a", "b"], Vec::new()), "a  b\n");
     }
 }

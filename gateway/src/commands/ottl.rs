@@ -20,11 +20,11 @@ use super::{
     diff::{DiffLine, lines},
     fail, write_out,
 };
-use crate::{cli::OttlOptions, test_mode::text::signal};
+use crate::{cli::OttlOptions, test_mode::text::detect_signal};
 
 /// Applies a statement to a file and prints the diff.
 pub fn ottl(options: &OttlOptions) -> ExitCode {
-    let done = run(options).and_then(|(changes, failures)| {
+    let done = run_statement(options).and_then(|(changes, failures)| {
         write_out(match &*changes {
             "" => "no changes\n",
             changes => changes,
@@ -38,27 +38,30 @@ pub fn ottl(options: &OttlOptions) -> ExitCode {
 }
 
 /// Returns the diff and, if the statement failed for any item, an error message.
-fn run(options: &OttlOptions) -> Result<(String, Option<String>), CommandError> {
-    let level = options.context.as_deref().map(level).transpose()?;
-    let (mut shown, mut failed, mut reason) = (String::new(), 0_u64, None);
-    for (signal, body) in requests(options, level)? {
+fn run_statement(options: &OttlOptions) -> Result<(String, Option<String>), CommandError> {
+    let level = options.context.as_deref().map(parse_level).transpose()?;
+    let mut output = String::new();
+    let mut failed = 0_u64;
+    let mut reason = None;
+    for (signal, body) in read_requests(options, level)? {
         let mut note = |_: &str, failure: &EvalError| {
             failed += 1;
             reason.get_or_insert_with(|| failure.to_string());
         };
-        if let Some(after) = apply(options, level, signal, &body, &mut note)? {
-            let (before, after) = (print(signal, &body)?, print(signal, &after)?);
-            write_hunks(&lines(&before, &after), &mut shown);
+        if let Some(after) = apply_statement(options, level, signal, &body, &mut note)? {
+            let before = format_request(signal, &body)?;
+            let after = format_request(signal, &after)?;
+            write_hunks(&lines(&before, &after), &mut output);
         }
     }
     let failures = reason.map(|reason| match failed {
         1 => format!("the statement failed: {reason}"),
         _ => format!("the statement failed {failed} times; first error: {reason}"),
     });
-    Ok((shown, failures))
+    Ok((output, failures))
 }
 
-fn level(name: &str) -> Result<ContextLevel, CommandError> {
+fn parse_level(name: &str) -> Result<ContextLevel, CommandError> {
     let known = || ContextLevel::ALL.into_iter();
     let found = known().find(|level| level.name().eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
@@ -72,19 +75,20 @@ fn level(name: &str) -> Result<ContextLevel, CommandError> {
 }
 
 /// Returns the modified request, or `None` if it is unchanged.
-fn apply(
+fn apply_statement(
     options: &OttlOptions,
     level: Option<ContextLevel>,
     signal: Signal,
     body: &[u8],
-    note: ottl::Report<'_>,
+    report: ottl::Report<'_>,
 ) -> Result<Option<Vec<u8>>, CommandError> {
     let text = [&*options.statement];
-    let explain = |wrong: Vec<StatementError>| {
-        let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
-        each.join("\n")
+    let explain = |errors: Vec<StatementError>| {
+        let messages: Vec<String> = errors.iter().map(StatementError::to_string).collect();
+        messages.join("\n")
     };
-    let (mode, client) = (ErrorMode::Ignore, ClientInfo::default());
+    let mode = ErrorMode::Ignore;
+    let client = ClientInfo::default();
     let applied = if options.filter {
         let conditions = match level {
             Some(level) => {
@@ -93,29 +97,29 @@ fn apply(
             None => ConditionSequence::infer(signal, &text, pattern),
         };
         let filter = ConditionFilter::new(signal, mode, conditions.map_err(explain)?);
-        filter.remove(body, &client, note)
+        filter.remove(body, &client, report)
     } else {
         let none: [&str; 0] = [];
         let statements = StatementSequence::new(signal, level, &text, &none, mode, pattern);
-        statements.map_err(explain)?.apply(body, &client, note)
+        statements.map_err(explain)?.apply(body, &client, report)
     };
     applied.map_err(CommandError::from)
 }
 
 /// Reads the requests in the file and returns them as protobuf.
-fn requests(
+fn read_requests(
     options: &OttlOptions,
     level: Option<ContextLevel>,
 ) -> Result<Vec<(Signal, Vec<u8>)>, CommandError> {
-    let input = read(&options.file)?;
+    let input = read_input(&options.file)?;
     let budget = Budget::for_bodies(input.len() as u64);
     if input.trim_ascii_start().first() != Some(&b'{') {
         let missing = "is not JSON; for protobuf, specify the signal with --signal";
         let signal = options.signal.or(level.and_then(signal_of));
-        let signal = signal.ok_or_else(|| about(&options.file, missing))?;
+        let signal = signal.ok_or_else(|| file_message(&options.file, missing))?;
         let checked = protos::check(signal, &input, &budget);
         let malformed = |error| {
-            about(
+            file_message(
                 &options.file,
                 &format!("does not contain valid {signal}: {error}"),
             )
@@ -123,24 +127,26 @@ fn requests(
         checked.map_err(malformed)?;
         return Ok(vec![(signal, input)]);
     }
+
     let values = serde_json::Deserializer::from_slice(&input).into_iter::<Value>();
     let request = |value: Result<Value, serde_json::Error>| -> Result<_, CommandError> {
-        let value =
-            value.map_err(|error| about(&options.file, &format!("is not valid JSON: {error}")))?;
-        let signal = signal(&value).or(options.signal);
+        let value = value
+            .map_err(|error| file_message(&options.file, &format!("is not valid JSON: {error}")))?;
+        let signal = detect_signal(&value).or(options.signal);
         let signal = signal.ok_or_else(|| {
             let missing = "has no resourceLogs, resourceMetrics or resourceSpans field";
-            about(&options.file, missing)
+            file_message(&options.file, missing)
         })?;
         let body = json::to_protobuf(signal, value.to_string().as_bytes(), &budget);
         let malformed = |error| {
-            about(
+            file_message(
                 &options.file,
                 &format!("does not contain valid {signal}: {error}"),
             )
         };
         Ok((signal, body.map_err(malformed)?))
     };
+
     values.map(request).collect()
 }
 
@@ -155,21 +161,21 @@ const fn signal_of(level: ContextLevel) -> Option<Signal> {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CommandError> {
+fn read_input(path: &Path) -> Result<Vec<u8>, CommandError> {
     let read = if path == Path::new("-") {
         let mut input = Vec::new();
         io::stdin().lock().read_to_end(&mut input).map(|_| input)
     } else {
         fs::read(path)
     };
-    read.map_err(|error| about(path, &format!("cannot be read: {error}")).into())
+    read.map_err(|error| file_message(path, &format!("cannot be read: {error}")).into())
 }
 
-fn about(path: &Path, what: &str) -> String {
+fn file_message(path: &Path, message: &str) -> String {
     if path == Path::new("-") {
-        format!("standard input {what}")
+        format!("standard input {message}")
     } else {
-        format!("{} {what}", path.display())
+        format!("{} {message}", path.display())
     }
 }
 
@@ -178,7 +184,7 @@ const COLUMNS: usize = 100;
 
 /// Formats a request as JSON with one attribute per line. Trailing commas are omitted, so that a
 /// line differs only if its content does.
-pub(super) fn print(signal: Signal, body: &[u8]) -> Result<String, CommandError> {
+pub(super) fn format_request(signal: Signal, body: &[u8]) -> Result<String, CommandError> {
     let json = json::from_protobuf(signal, body)?;
     let value = serde_json::from_str(&json)?;
     let mut out = String::new();
@@ -191,6 +197,7 @@ fn print_value(value: &Value, indent: usize, out: &mut String) {
     if indent + whole.len() <= COLUMNS {
         return out.push_str(&whole);
     }
+
     let indent = indent + 2;
     let line = |out: &mut String, indent| {
         out.push('\n');
@@ -217,6 +224,7 @@ fn print_value(value: &Value, indent: usize, out: &mut String) {
         }
         _ => return out.push_str(&whole),
     };
+
     line(out, indent - 2);
     out.push(close);
 }
@@ -227,19 +235,19 @@ const CONTEXT_LINES: usize = 3;
 /// Appends the changed lines and their context.
 pub(super) fn write_hunks(lines: &[DiffLine<'_>], out: &mut String) {
     let mut is_near = vec![false; lines.len()];
-    for (place, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         if !matches!(line, DiffLine::Both(_)) {
-            let last = lines.len().min(place + CONTEXT_LINES + 1);
-            is_near[place.saturating_sub(CONTEXT_LINES)..last].fill(true);
+            let last = lines.len().min(index + CONTEXT_LINES + 1);
+            is_near[index.saturating_sub(CONTEXT_LINES)..last].fill(true);
         }
     }
-    let mut is_apart = true;
+    let mut starts_hunk = true;
     for (line, is_near) in lines.iter().zip(is_near) {
         if !is_near {
-            is_apart = true;
+            starts_hunk = true;
             continue;
         }
-        if std::mem::take(&mut is_apart) {
+        if std::mem::take(&mut starts_hunk) {
             out.push_str("@@\n");
         }
         let (sign, text) = match line {
@@ -262,9 +270,9 @@ mod tests {
         {"severityNumber": 17, "body": {"stringValue": "two"}}
     ]}]}]}"#;
 
-    fn tried(file: &[u8], statement: &str, context: Option<&str>, filter: bool) -> String {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("logs");
+    fn try_statement(file: &[u8], statement: &str, context: Option<&str>, filter: bool) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("logs");
         fs::write(&path, file).unwrap();
         let options = OttlOptions {
             statement: statement.to_owned(),
@@ -273,7 +281,7 @@ mod tests {
             signal: None,
             file: path,
         };
-        match run(&options) {
+        match run_statement(&options) {
             Ok((changes, None)) => changes,
             Ok((_, Some(reason))) => reason,
             Err(error) => error.to_string(),
@@ -283,7 +291,7 @@ mod tests {
     #[test]
     fn prints_diff_of_statement() {
         let twice = format!("{LOGS}\n{LOGS}");
-        let changes = tried(
+        let changes = try_statement(
             twice.as_bytes(),
             r#"set(body, "2") where body == "two""#,
             Some("log"),
@@ -296,7 +304,7 @@ mod tests {
             "{changes}"
         );
 
-        let changes = tried(LOGS.as_bytes(), "log.severity_number < 10", None, true);
+        let changes = try_statement(LOGS.as_bytes(), "log.severity_number < 10", None, true);
         let gone: Vec<&str> = changes
             .lines()
             .filter(|line| line.starts_with('-'))
@@ -305,14 +313,14 @@ mod tests {
 
         let body = json::to_protobuf(Signal::Logs, LOGS.as_bytes(), &Budget::default()).unwrap();
         assert_eq!(
-            tried(&body, "delete_key(attributes, \"a\")", Some("log"), false),
+            try_statement(&body, "delete_key(attributes, \"a\")", Some("log"), false),
             ""
         );
     }
 
     #[test]
     fn reports_invalid_input() {
-        for (file, statement, context, words) in [
+        for (file, statement, context, message) in [
             (LOGS, "sett(body, 1)", Some("log"), "did you mean set"),
             (LOGS, "set(body, 1)", Some("lgo"), "unknown context lgo"),
             (
@@ -324,8 +332,8 @@ mod tests {
             ("{}", "set(body, 1)", Some("log"), "resourceLogs"),
             ("\u{1}", "set(name, 1)", Some("scope"), "--signal"),
         ] {
-            let reason = tried(file.as_bytes(), statement, context, false);
-            assert!(reason.contains(words), "{words}: {reason}");
+            let reason = try_statement(file.as_bytes(), statement, context, false);
+            assert!(reason.contains(message), "{message}: {reason}");
         }
     }
 }

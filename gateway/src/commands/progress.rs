@@ -9,32 +9,32 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 const TICK: Duration = Duration::from_millis(200);
 
 /// Returns a progress bar for a known number of steps.
-pub(super) fn bar(doing: &'static str, steps: u64) -> ProgressBar {
-    styled(
+pub(super) fn bar(activity: &'static str, steps: u64) -> ProgressBar {
+    apply_style(
         ProgressBar::new(steps),
-        doing,
+        activity,
         "{msg} {wide_bar} {percent:>3} %, {eta} left",
     )
 }
 
 /// Shows a spinner while `work` runs.
-pub(super) fn during<T>(doing: &'static str, work: impl FnOnce() -> T) -> T {
-    let _shown = spinner(doing);
+pub(super) fn during<T>(activity: &'static str, work: impl FnOnce() -> T) -> T {
+    let _shown = spinner(activity);
     work()
 }
 
 /// Returns a spinner, for async work of unknown length.
-pub(super) fn spinner(doing: &'static str) -> ProgressBar {
-    styled(
+pub(super) fn spinner(activity: &'static str) -> ProgressBar {
+    apply_style(
         ProgressBar::new_spinner(),
-        doing,
+        activity,
         "{spinner} {msg}, {elapsed} elapsed",
     )
 }
 
-fn styled(bar: ProgressBar, doing: &'static str, template: &str) -> ProgressBar {
+fn apply_style(bar: ProgressBar, activity: &'static str, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the built-in templates are valid");
-    let bar = bar.with_style(style).with_message(doing);
+    let bar = bar.with_style(style).with_message(activity);
     let bar = bar.with_finish(ProgressFinish::AndClear);
     if !bar.is_hidden() {
         bar.tick();

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::{
     CommandError,
-    admin::{AdminClient, plain, wait},
+    admin::{AdminClient, block_on, escape_control},
     fail,
-    offline::table,
+    offline::format_table,
     write_out,
 };
 use crate::cli::{DestinationOptions, QueueChange, QueueCommand, QueueFilter, QueueOptions};
@@ -24,20 +24,20 @@ pub fn queue(options: &QueueOptions) -> ExitCode {
             filter,
             parked,
             json,
-        } => list(component.as_deref(), filter, *parked, *json),
-        QueueCommand::Pause(destination) => switch("pause", "paused", destination),
-        QueueCommand::Resume(destination) => switch("resume", "resumed", destination),
-        QueueCommand::Skip { change, records } => apply(
+        } => list_queues(component.as_deref(), filter, *parked, *json),
+        QueueCommand::Pause(destination) => pause_or_resume("pause", "paused", destination),
+        QueueCommand::Resume(destination) => pause_or_resume("resume", "resumed", destination),
+        QueueCommand::Skip { change, records } => apply_operation(
             "skip",
             "deleted",
             change,
             Some(("records", &records.to_string())),
         ),
-        QueueCommand::Drop(change) => apply("drop", "deleted", change, None),
+        QueueCommand::Drop(change) => apply_operation("drop", "deleted", change, None),
         QueueCommand::Move { change, to } => {
-            apply("move", &format!("moved to {to}"), change, Some(("to", to)))
+            apply_operation("move", &format!("moved to {to}"), change, Some(("to", to)))
         }
-        QueueCommand::Retag { change, to } => apply(
+        QueueCommand::Retag { change, to } => apply_operation(
             "retag",
             &format!("moved to tenant {to:?}"),
             change,
@@ -48,7 +48,7 @@ pub fn queue(options: &QueueOptions) -> ExitCode {
 }
 
 /// The query string that selects a component, signal and tenant, followed by `more`.
-pub(super) fn query(
+pub(super) fn filter_query(
     component: Option<&str>,
     filter: &QueueFilter,
     more: &[(&str, &str)],
@@ -66,16 +66,16 @@ pub(super) fn query(
 }
 
 /// A JSON value as a table cell that cannot control the terminal.
-pub(super) fn cell(value: &Value) -> String {
+pub(super) fn format_cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => plain(text).replace(['\n', '\t'], " "),
+        Value::String(text) => escape_control(text).replace(['\n', '\t'], " "),
         other => other.to_string(),
     }
 }
 
-fn list(
+fn list_queues(
     component: Option<&str>,
     filter: &QueueFilter,
     parked: bool,
@@ -84,9 +84,9 @@ fn list(
     let parked = parked.then_some(PARKED);
     let path = format!(
         "/api/v0/queues?{}",
-        query(component, filter, parked.as_slice())
+        filter_query(component, filter, parked.as_slice())
     );
-    let response = wait(AdminClient::at(&filter.node.server).get(&path))?;
+    let response = block_on(AdminClient::at(&filter.node.server).get(&path))?;
     if json {
         write_out(&format!("{response}\n"))
     } else {
@@ -94,17 +94,21 @@ fn list(
     }
 }
 
-fn switch(route: &str, done: &str, destination: &DestinationOptions) -> Result<(), CommandError> {
+fn pause_or_resume(
+    route: &str,
+    done: &str,
+    destination: &DestinationOptions,
+) -> Result<(), CommandError> {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     let query = query
         .append_pair("component", &destination.component)
         .finish();
     let path = format!("/api/v0/queues/{route}?{query}");
-    let response = wait(AdminClient::at(&destination.node.server).post(&path))?;
-    write_out(&format!("{done}: {}\n", cell(&response[done])))
+    let response = block_on(AdminClient::at(&destination.node.server).post(&path))?;
+    write_out(&format!("{done}: {}\n", format_cell(&response[done])))
 }
 
-fn apply(
+fn apply_operation(
     route: &str,
     effect: &str,
     change: &QueueChange,
@@ -116,12 +120,14 @@ fn apply(
         .chain(confirm)
         .chain(change.parked.then_some(PARKED))
         .collect();
-    let query = query(Some(&change.component), &change.filter, &more);
+    let query = filter_query(Some(&change.component), &change.filter, &more);
+
     let admin = AdminClient::at(&change.filter.node.server).without_timeout();
-    let response = wait(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;
-    let items: u64 = queues(&response)
+    let response = block_on(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;
+    let items: u64 = queues_in(&response)
         .filter_map(|queue| queue["items"].as_u64())
         .sum();
+
     write_out(&queue_table(&response))?;
     if change.yes {
         write_out(&format!("items {effect}: {items}\n"))
@@ -133,7 +139,7 @@ fn apply(
     }
 }
 
-fn queues(response: &Value) -> impl Iterator<Item = &Value> {
+fn queues_in(response: &Value) -> impl Iterator<Item = &Value> {
     response["queues"].as_array().into_iter().flatten()
 }
 
@@ -147,6 +153,6 @@ fn queue_table(response: &Value) -> String {
         "BYTES",
         "OLDEST",
     ];
-    let row = |queue: &Value| header.map(|column| cell(&queue[column.to_lowercase()]));
-    table(header, queues(response).map(row).collect())
+    let row = |queue: &Value| header.map(|column| format_cell(&queue[column.to_lowercase()]));
+    format_table(header, queues_in(response).map(row).collect())
 }

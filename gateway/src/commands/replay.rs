@@ -21,7 +21,7 @@ use self::{
     segments::SegmentRecords,
 };
 use super::{
-    admin::{plain, wait},
+    admin::{block_on, escape_control},
     fail, write_out,
 };
 use crate::{cli::ReplayOptions, error::CommandError};
@@ -31,7 +31,7 @@ const REQUEST_SAMPLES: usize = 2000;
 
 /// Replays the WAL and prints a summary.
 pub fn replay(options: &ReplayOptions) -> ExitCode {
-    match wait(send(options)) {
+    match block_on(replay_segments(options)) {
         Ok(sent) => match write_out(&format!("{}\n", sent.describe())) {
             Ok(()) if sent.account.refused.is_empty() => ExitCode::SUCCESS,
             Ok(()) => ExitCode::FAILURE,
@@ -64,12 +64,12 @@ struct ReplayState {
     bar: indicatif::ProgressBar,
 }
 
-async fn send(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
-    let files = segments::files(&options.folder)?;
+async fn replay_segments(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
+    let files = segments::list_files(&options.folder)?;
     let mut replay = ReplayState {
         endpoint: RemoteWriteEndpoint::new(options)?,
         since: options.since.map_or(i64::MIN, Timestamp::as_millisecond),
-        external: options.labels.iter().map(external).collect(),
+        external: options.labels.iter().map(to_label).collect(),
         names: HashMap::new(),
         waiting: BTreeMap::new(),
         count: 0,
@@ -87,7 +87,7 @@ async fn send(options: &ReplayOptions) -> Result<ReplaySummary, CommandError> {
     }
 }
 
-fn external((name, value): &(String, String)) -> Label {
+fn to_label((name, value): &(String, String)) -> Label {
     Label {
         name: name.clone(),
         value: value.clone(),
@@ -99,7 +99,7 @@ fn merge_labels(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
     for label in external {
         match labels.binary_search_by(|own| own.name.cmp(&label.name)) {
             Ok(_) => {}
-            Err(place) => labels.insert(place, label.clone()),
+            Err(index) => labels.insert(index, label.clone()),
         }
     }
     labels
@@ -114,21 +114,21 @@ impl ReplayState {
     async fn file(&mut self, path: &Path) -> Result<(), CommandError> {
         let shown = path.display();
         let file = fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let mut damaged = Vec::new();
-        for record in SegmentRecords::of(&file) {
+        let mut corrupt = Vec::new();
+        for record in SegmentRecords::new(&file) {
             match record {
                 Ok(record) => match record::read(&record) {
                     Some(record) => self.handle_record(record).await?,
                     None => self.print_notice(&format!("{shown}: skipping an unreadable record")),
                 },
-                Err(at) => damaged.push(at),
+                Err(at) => corrupt.push(at),
             }
         }
-        if let Some(first) = damaged.first() {
+        if let Some(first) = corrupt.first() {
             self.print_notice(&format!(
                 "{shown} is corrupt from byte {first}, in {} pages; skipping the affected \
                  records",
-                damaged.len()
+                corrupt.len()
             ));
         }
         Ok(())
@@ -222,12 +222,12 @@ fn merge_duplicates(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
         labels.map(|label| (&*label.name, &*label.value))
     }
     series.sort_by(|one, other| labels(one).cmp(labels(other)));
-    series.dedup_by(|next, kept| {
-        let is_same = next.labels == kept.labels;
+    series.dedup_by(|next, previous| {
+        let is_same = next.labels == previous.labels;
         if is_same {
-            kept.samples.append(&mut next.samples);
-            kept.histograms.append(&mut next.histograms);
-            kept.exemplars.append(&mut next.exemplars);
+            previous.samples.append(&mut next.samples);
+            previous.histograms.append(&mut next.histograms);
+            previous.exemplars.append(&mut next.exemplars);
         }
         is_same
     });
@@ -263,8 +263,8 @@ impl ReplaySummary {
     fn with_progress(&self, reason: &str) -> String {
         match self.account.taken {
             0 => reason.to_owned(),
-            taken => format!(
-                "{reason}\n{taken} samples were already sent; a rerun sends the rest, and the \
+            accepted => format!(
+                "{reason}\n{accepted} samples were already sent; a rerun sends the rest, and the \
                  backend will reject the duplicates"
             ),
         }
@@ -273,7 +273,7 @@ impl ReplaySummary {
 
 /// Prints a message to standard error.
 fn print_notice(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", plain(text));
+    let _ = writeln!(io::stderr(), "{}", escape_control(text));
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CommandError, allocator, cluster::membership, ephemeral_storage::warn_if_ephemeral, fail,
+    CommandError, allocator, cluster::node_options, ephemeral_storage::warn_if_ephemeral, fail,
     huge_pages, log_settings, memory_limit, sources::ConfigSources,
 };
 use crate::{
@@ -65,6 +65,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     let settings = log_settings::initial(&sources.peek());
     let logs = LogHandle::start();
     logs.apply(settings);
+
     let config = options
         .path
         .as_ref()
@@ -75,6 +76,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+
     raise_open_file_limit();
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -83,7 +85,8 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
-    let code = match runtime.block_on(gateway(options, sources, logs)) {
+
+    let code = match runtime.block_on(run_gateway(options, sources, logs)) {
         Ok(()) => 0,
         Err(reason) => {
             fail(reason);
@@ -106,7 +109,7 @@ fn raise_open_file_limit() {
     }
 }
 
-async fn gateway(
+async fn run_gateway(
     options: RunOptions,
     sources: ConfigSources,
     logs: LogHandle,
@@ -119,8 +122,9 @@ async fn gateway(
     let report = memory_limit::limit_state(services.state_budget().clone(), &options);
     let purge_budget = memory_limit::purge_budget(options.memory_budget, options.memory_limit);
     allocator::purge_under_pressure(purge_budget, report);
-    let log = tokio::select! {
-        log = open_wal(&options) => log?,
+
+    let wal = tokio::select! {
+        wal = open_wal(&options) => wal?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
         // crash.
         () = signals.stop() => {
@@ -128,30 +132,32 @@ async fn gateway(
             return Ok(());
         }
     };
-    services.open(log);
+    services.open(wal);
     if options.repeat_window.is_zero() {
         services.require_request_ids();
     }
     warn_if_ephemeral(&options.storage);
     services.keep_in(options.storage.clone());
-    let ended = tokio::select! {
-        joined = join(&options, &services) => joined,
+
+    let result = tokio::select! {
+        joined = join_cluster(&options, &services) => joined,
         () = signals.stop() => Err("Corten was stopped before joining the cluster".into()),
     };
-    let ended = match ended {
-        Ok(()) => serve(options, sources, services.clone(), &mut signals).await,
+    let result = match result {
+        Ok(()) => serve_until_stopped(options, sources, services.clone(), &mut signals).await,
         Err(reason) => Err(reason),
     };
-    if ended.is_err() {
-        let log = services.wal().clone();
-        let closed = tokio::task::spawn_blocking(move || log.close());
+
+    if result.is_err() {
+        let wal = services.wal().clone();
+        let closed = tokio::task::spawn_blocking(move || wal.close());
         let _ = tokio::time::timeout(CLOSE_GRACE, closed).await;
     }
-    ended
+    result
 }
 
 /// Runs the configuration until a shutdown signal arrives. On success, the WAL is closed on return.
-async fn serve(
+async fn serve_until_stopped(
     options: RunOptions,
     sources: ConfigSources,
     services: Services,
@@ -297,7 +303,8 @@ async fn start_background_tasks(
 
     match app.readiness().await {
         Ok(()) => {
-            let (storage, window) = (storage.display(), admin::window(app, address, prefix));
+            let storage = storage.display();
+            let window = admin::ui_url(app, address, prefix);
             tracing::info!(admin = %address, %storage, "corten is ready; web UI at {window}");
         }
         // A node that starts is withdrawn until its first discovery has completed.
@@ -326,10 +333,13 @@ fn notify_systemd(state: &str) -> io::Result<()> {
 }
 
 /// Joins the cluster if clustering is enabled.
-async fn join(options: &RunOptions, services: &Services) -> Result<(), CommandError> {
-    if let Some(membership) = membership(&options.cluster, &options.listen)? {
-        let (metrics, listeners) = (services.metrics(), services.listeners());
-        let (memory, wal, storage) = (services.memory(), services.wal(), &options.storage);
+async fn join_cluster(options: &RunOptions, services: &Services) -> Result<(), CommandError> {
+    if let Some(membership) = node_options(&options.cluster, &options.listen)? {
+        let metrics = services.metrics();
+        let listeners = services.listeners();
+        let memory = services.memory();
+        let wal = services.wal();
+        let storage = &options.storage;
         let node = ClusterNode::join(membership, metrics, listeners, memory, wal, storage);
         services.join(node.await.map_err(ComponentError::into_boxed)?);
     }

@@ -93,7 +93,7 @@ impl ConfigSources {
         let merged = self
             .options
             .as_ref()
-            .map(|it| it.collector_files.as_slice())
+            .map(|options| options.collector_files.as_slice())
             .unwrap_or_default();
         if !merged
             .iter()
@@ -147,31 +147,35 @@ impl ConfigSources {
         &self,
         report: fn(&str, &Diagnostic),
     ) -> Result<Vec<SourceFile>, CommandError> {
-        let format = self.options.as_ref().and_then(|it| it.format.converted());
-        if let Some(options) = self
+        let format = self
             .options
             .as_ref()
-            .filter(|it| !it.collector_files.is_empty() || !it.collector_overrides.is_empty())
-        {
+            .and_then(|options| options.format.converted());
+        if let Some(options) = self.options.as_ref().filter(|options| {
+            !options.collector_files.is_empty() || !options.collector_overrides.is_empty()
+        }) {
             collector_sources::require_format(format)?;
             return self.read_collector(options, report);
         }
+
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
             return self.read_unconverted();
         };
         if path.is_dir() {
-            let folder = path.display();
-            return Err(
-                format!("{folder} is a directory; this --config.format requires a file").into(),
-            );
+            let directory = path.display();
+            return Err(format!(
+                "{directory} is a directory; this --config.format requires a file"
+            )
+            .into());
         }
         if format == Format::Otelcol && options.extra_args.trim().is_empty() {
             return self.read_collector(options, report);
         }
+
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
             let conversion = super::direct_conversion::convert(format, file.text(), path, options);
-            runnable(&conversion, file.name(), options, report)
+            accept_conversion(&conversion, file.name(), options, report)
         };
         files.iter().map(convert).collect()
     }
@@ -200,12 +204,13 @@ impl ConfigSources {
                 missing: self.missing_values,
             }),
         };
-        let conversion = ::convert::convert_merged(&documents, collector, super::convert::exists);
+        let conversion =
+            ::convert::convert_merged(&documents, collector, super::convert::is_implemented);
         let name = match documents.as_slice() {
             [document] => document.name(),
             _ => "--config",
         };
-        let converted = runnable(&conversion, name, options, report)?;
+        let converted = accept_conversion(&conversion, name, options, report)?;
         Ok(vec![source_map::add_header(&converted, &documents)])
     }
 
@@ -219,6 +224,7 @@ impl ConfigSources {
         if !path.is_dir() {
             return Ok(vec![read_file(path)?]);
         }
+
         let unreadable = |error| format!("cannot read directory {}: {error}", path.display());
         let mut files = Vec::new();
         for entry in fs::read_dir(path).map_err(unreadable)? {
@@ -231,19 +237,21 @@ impl ConfigSources {
                 files.push(file);
             }
         }
+
         if files.is_empty() {
-            let nothing = format!("no *.alloy files in directory {}", path.display());
+            let message = format!("no *.alloy files in directory {}", path.display());
             if !self.may_start_empty.load(Ordering::Relaxed) {
-                return Err(nothing.into());
+                return Err(message.into());
             }
-            tracing::warn!("{nothing}; add files and reload to start components");
+            tracing::warn!("{message}; add files and reload to start components");
             return Ok(vec![SourceFile::new(path.display().to_string(), "")]);
         }
+
         self.may_start_empty.store(false, Ordering::Relaxed);
         if files.len() > FILES_MAX {
-            let folder = path.display();
+            let directory = path.display();
             return Err(
-                format!("more than {FILES_MAX} *.alloy files in directory {folder}").into(),
+                format!("more than {FILES_MAX} *.alloy files in directory {directory}").into(),
             );
         }
         files.sort();
@@ -251,18 +259,18 @@ impl ConfigSources {
     }
 
     fn read_once(&self, input: impl Read) -> Result<SourceFile, CommandError> {
-        let mut kept = self.input.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(file) = &*kept {
+        let mut cached = self.input.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(file) = &*cached {
             return Ok(file.clone());
         }
         let file = read_from(input, "standard input".to_owned())?;
-        *kept = Some(file.clone());
+        *cached = Some(file.clone());
         Ok(file)
     }
 }
 
 /// Returns the converted file and reports its diagnostics, or fails with them.
-fn runnable(
+fn accept_conversion(
     conversion: &ConversionResult,
     name: &str,
     options: &ConfigOptions,
@@ -305,8 +313,8 @@ mod tests {
 
     #[test]
     fn other_formats_are_converted() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("promtail.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("promtail.yaml");
         let text = "clients: [{url: 'http://127.0.0.1:9/loki/api/v1/push'}]\nscrape_configs: []\n";
         fs::write(&path, text).unwrap();
         let options = ConfigOptions {
@@ -319,17 +327,19 @@ mod tests {
             extra_args: String::new(),
         };
         let sources = |path: &Path| ConfigSources::new(Some(path.to_owned())).with_format(&options);
+
         let files = sources(&path).read().unwrap();
         assert!(
             files[0].text().contains("loki.write"),
             "{}",
             files[0].text()
         );
+
         fs::write(&path, "clients: 5").unwrap();
         let error = sources(&path).read().unwrap_err().to_string();
         assert!(error.contains("bypass-conversion-errors"), "{error}");
         assert!(
-            sources(folder.path())
+            sources(directory.path())
                 .read()
                 .unwrap_err()
                 .to_string()
@@ -339,11 +349,11 @@ mod tests {
 
     #[test]
     fn directory_loads_alloy_files_in_name_order() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for name in ["b.alloy", "a.alloy", "c.txt"] {
-            fs::write(folder.path().join(name), "").unwrap();
+            fs::write(directory.path().join(name), "").unwrap();
         }
-        let files = ConfigSources::new(Some(folder.path().to_owned()))
+        let files = ConfigSources::new(Some(directory.path().to_owned()))
             .read()
             .unwrap();
         let names: Vec<_> = files

@@ -6,7 +6,7 @@ use serde_json::Value;
 use ui::units;
 
 use super::{
-    admin::{AdminClient, plain, wait},
+    admin::{AdminClient, block_on, escape_control},
     fail, write_out,
 };
 use crate::cli::GatewayStatusOptions;
@@ -18,7 +18,7 @@ const NAME_WIDTH_MIN: usize = 12;
 const UNHEALTHY: &str = "unhealthy";
 
 /// Returns the API path for the status of the cluster or of one node.
-pub(super) fn path(cluster: bool) -> &'static str {
+pub(super) fn status_path(cluster: bool) -> &'static str {
     if cluster {
         "/api/v0/status?cluster=true"
     } else {
@@ -28,60 +28,70 @@ pub(super) fn path(cluster: bool) -> &'static str {
 
 /// Prints the status once. Exits 1 if the gateway is unhealthy.
 pub fn status(options: &GatewayStatusOptions) -> ExitCode {
-    let answer = match wait(AdminClient::at(&options.status.node.server).get(path(options.cluster)))
-    {
-        Ok(answer) => answer,
+    let response = match block_on(
+        AdminClient::at(&options.status.node.server).get(status_path(options.cluster)),
+    ) {
+        Ok(response) => response,
         Err(reason) => return fail(reason),
     };
     let text = if options.status.json {
-        format!("{answer:#}\n")
+        format!("{response:#}\n")
     } else {
-        describe(&answer, usize::MAX)
+        format_status(&response, usize::MAX)
     };
     match write_out(&text) {
         Err(reason) => fail(reason),
-        Ok(()) if answer["state"] == UNHEALTHY => ExitCode::FAILURE,
+        Ok(()) if response["state"] == UNHEALTHY => ExitCode::FAILURE,
         Ok(()) => ExitCode::SUCCESS,
     }
 }
 
 /// Formats the status response, with problems first and tables fitted to `columns`.
-pub(super) fn describe(status: &Value, columns: usize) -> String {
-    let mut text = format!("{}\n", word(&status["summary"]));
-    text.push_str(&scope(status));
+pub(super) fn format_status(status: &Value, columns: usize) -> String {
+    let mut text = format!("{}\n", json_string(&status["summary"]));
+    text.push_str(&scope_line(status));
     let whole = if status["cluster"] == true {
         "cluster"
     } else {
         "this node"
     };
-    for problem in list(&status["problems"]) {
+    for problem in json_array(&status["problems"]) {
         let component = problem["component"].as_str().unwrap_or(whole);
-        let (state, message) = (word(&problem["state"]), word(&problem["message"]));
+        let state = json_string(&problem["state"]);
+        let message = json_string(&problem["message"]);
         let state = if problem["targetDown"] == true {
             "target down"
         } else {
             &state
         };
-        let _ = writeln!(text, "  {state}: {}: {message}", plain(component));
+        let _ = writeln!(text, "  {state}: {}: {message}", escape_control(component));
     }
-    text.extend([signals, destinations, queues].map(|table| table(status, columns)));
+
+    text.extend(
+        [signals_table, destinations_table, queues_table].map(|table| table(status, columns)),
+    );
     let disk = &status["disk"];
     let _ = write!(
         text,
         "\n{} queued on disk",
-        units::bytes(number(&disk["queuedBytes"]))
+        units::bytes(json_number(&disk["queuedBytes"]))
     );
     if let Some(free) = disk["freeBytes"].as_u64() {
         let _ = write!(text, ", {} free", units::bytes(free));
     }
-    if let Some(lasts) = disk["lastsSeconds"].as_u64() {
-        let _ = write!(text, ": enough for an outage of {}", time(lasts));
+    if let Some(seconds) = disk["lastsSeconds"].as_u64() {
+        let _ = write!(
+            text,
+            ": enough for an outage of {}",
+            format_duration(seconds)
+        );
     }
     if let Some(limit) = disk["limitedBy"].as_str() {
-        let _ = write!(text, ", limited by {}", plain(limit));
+        let _ = write!(text, ", limited by {}", escape_control(limit));
     }
     text.push('\n');
-    let letters = number(&status["deadLetters"]);
+
+    let letters = json_number(&status["deadLetters"]);
     if letters > 0 {
         let _ = writeln!(
             text,
@@ -92,9 +102,11 @@ pub(super) fn describe(status: &Value, columns: usize) -> String {
 }
 
 /// Returns a line that names the members that the figures cover, or nothing without a cluster.
-fn scope(status: &Value) -> String {
-    let unreachable: Vec<_> = list(&status["unreachable"]).map(word).collect();
-    match number(&status["members"]["all"]) {
+fn scope_line(status: &Value) -> String {
+    let unreachable: Vec<_> = json_array(&status["unreachable"])
+        .map(json_string)
+        .collect();
+    match json_number(&status["members"]["all"]) {
         0 | 1 => String::new(),
         all if status["cluster"] != true => {
             format!("Showing 1 of {all} nodes; pass --cluster for the totals.\n")
@@ -104,11 +116,11 @@ fn scope(status: &Value) -> String {
     }
 }
 
-fn signals(status: &Value, columns: usize) -> String {
-    let rows = list(&status["signals"]).map(|signal| {
+fn signals_table(status: &Value, columns: usize) -> String {
+    let rows = json_array(&status["signals"]).map(|signal| {
         let rate = |name: &str| units::short(signal[name].as_f64().unwrap_or_default());
         [
-            word(&signal["signal"]),
+            json_string(&signal["signal"]),
             rate("received"),
             rate("delivered"),
             rate("refused"),
@@ -124,21 +136,21 @@ fn signals(status: &Value, columns: usize) -> String {
         "DROPPED/S",
         "QUEUED",
     ];
-    table(header, rows.collect(), columns)
+    format_table(header, rows.collect(), columns)
 }
 
-fn destinations(status: &Value, columns: usize) -> String {
+fn destinations_table(status: &Value, columns: usize) -> String {
     let sum = |reasons: &Value| -> u64 {
         let reasons = reasons.as_object().into_iter().flatten();
-        reasons.map(|(_, items)| number(items)).sum()
+        reasons.map(|(_, items)| json_number(items)).sum()
     };
-    let rows = list(&status["destinations"]).map(|totals| {
+    let rows = json_array(&status["destinations"]).map(|totals| {
         [
-            word(&totals["destination"]),
-            word(&totals["signal"]),
-            number(&totals["accepted"]).to_string(),
-            number(&totals["delivered"]).to_string(),
-            number(&totals["queued"]).to_string(),
+            json_string(&totals["destination"]),
+            json_string(&totals["signal"]),
+            json_number(&totals["accepted"]).to_string(),
+            json_number(&totals["delivered"]).to_string(),
+            json_number(&totals["queued"]).to_string(),
             sum(&totals["deadLettered"]).to_string(),
             sum(&totals["dropped"]).to_string(),
         ]
@@ -152,46 +164,51 @@ fn destinations(status: &Value, columns: usize) -> String {
         "DEAD-LETTERED",
         "DROPPED",
     ];
-    table(header, rows.collect(), columns)
+    format_table(header, rows.collect(), columns)
 }
 
 /// Formats each queue's delivery rate and backlog.
-fn queues(status: &Value, columns: usize) -> String {
-    let rows = list(&status["queues"]).map(|queue| {
+fn queues_table(status: &Value, columns: usize) -> String {
+    let rows = json_array(&status["queues"]).map(|queue| {
         let rate = |name: &str| queue[name].as_f64().unwrap_or_default();
         let failure = &queue["setback"];
         let state = if queue["paused"] == true {
             "paused".to_owned()
         } else if failure.is_object() {
-            format!("retrying in {} s", number(&failure["retryInSeconds"]))
+            format!("retrying in {} s", json_number(&failure["retryInSeconds"]))
         } else {
             "delivering".to_owned()
         };
         [
-            word(&queue["destination"]),
-            word(&queue["signal"]),
+            json_string(&queue["destination"]),
+            json_string(&queue["signal"]),
             units::short(rate("itemsPerSecond")),
             units::bytes(rate("bytesPerSecond") as u64),
-            units::short(number(&queue["items"]) as f64),
-            units::bytes(number(&queue["bytes"])),
+            units::short(json_number(&queue["items"]) as f64),
+            units::bytes(json_number(&queue["bytes"])),
             queue["oldestSeconds"]
                 .as_u64()
-                .map_or_else(|| "-".to_owned(), age),
+                .map_or_else(|| "-".to_owned(), format_age),
             state,
         ]
     });
     let header = [
         "QUEUE", "SIGNAL", "ITEMS/S", "BYTES/S", "ITEMS", "SIZE", "OLDEST", "STATE",
     ];
-    table(header, rows.collect(), columns)
+    format_table(header, rows.collect(), columns)
 }
 
 /// Formats a table, or nothing if there are no rows. To fit into `columns`, names in the first
 /// column lose their beginning, which is the component type and the least specific part.
-fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>, columns: usize) -> String {
+fn format_table<const N: usize>(
+    header: [&str; N],
+    mut rows: Vec<[String; N]>,
+    columns: usize,
+) -> String {
     if rows.is_empty() {
         return String::new();
     }
+
     rows.insert(0, header.map(ToOwned::to_owned));
     let widths: [usize; N] = std::array::from_fn(|column| {
         let cells = rows.iter().map(|row| row[column].chars().count());
@@ -205,6 +222,7 @@ fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>, columns:
     };
     let available = columns.saturating_sub(rest + gap.len() * (N - 1));
     let name_width = widths[0].min(available.max(NAME_WIDTH_MIN));
+
     let mut text = String::from("\n");
     for row in rows {
         let mut line = match row[0].chars().count().saturating_sub(name_width) {
@@ -222,20 +240,20 @@ fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>, columns:
     text
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+fn json_array(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-fn word(value: &Value) -> String {
-    plain(value.as_str().unwrap_or_default())
+fn json_string(value: &Value) -> String {
+    escape_control(value.as_str().unwrap_or_default())
 }
 
-fn number(value: &Value) -> u64 {
+fn json_number(value: &Value) -> u64 {
     value.as_u64().unwrap_or_default()
 }
 
 /// `40 s`, `5 min`, `35 h`
-fn age(seconds: u64) -> String {
+fn format_age(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
@@ -244,7 +262,7 @@ fn age(seconds: u64) -> String {
 }
 
 /// `40 minutes`, `35 hours`, `12 days`
-fn time(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     let (number, unit) = match seconds {
         0..120 => (seconds, "seconds"),
         120..7200 => (seconds / 60, "minutes"),
@@ -267,19 +285,19 @@ mod tests {
             "destinations": [{ "destination": name, "signal": "metrics", "dropped": { "a": 9 } }],
             "queues": [{ "destination": name, "signal": "metrics", "setback": { "retryInSeconds": 30 } }],
         });
-        let text = describe(&status, 80);
+        let text = format_status(&status, 80);
         assert!(
             text.lines().all(|line| line.chars().count() <= 80),
             "{text}"
         );
         assert_eq!(text.matches("production_traces").count(), 2, "{text}");
         assert!(text.contains("retrying in 30 s"), "{text}");
-        assert_eq!(describe(&status, usize::MAX).matches(name).count(), 2);
+        assert_eq!(format_status(&status, usize::MAX).matches(name).count(), 2);
     }
 
     #[test]
     fn problems_come_first_and_totals_add_up() {
-        let text = describe(
+        let text = format_status(
             &json!({
                 "state": "retrying",
                 "summary": "A destination is failing; its data is queued on disk.",
@@ -298,6 +316,7 @@ mod tests {
             }),
             usize::MAX,
         );
+
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[1], "  retrying: loki.write.a: 503\\u{1b}[2J");
         let rates: Vec<&str> = lines[4].split_whitespace().collect();
@@ -308,6 +327,6 @@ mod tests {
         let expected = "loki.write.a logs 12 3 KiB 7 2 KiB 5 min retrying in 4 s";
         assert_eq!(queue.join(" "), expected);
         assert!(text.contains("an outage of 25 hours"), "{text}");
-        assert!(describe(&json!({ "summary": "Healthy." }), 80).starts_with("Healthy.\n"));
+        assert!(format_status(&json!({ "summary": "Healthy." }), 80).starts_with("Healthy.\n"));
     }
 }

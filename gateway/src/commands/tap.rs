@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CommandError,
-    admin::{AdminClient, plain, wait},
+    admin::{AdminClient, block_on, escape_control},
     fail, write_streaming,
 };
 use crate::{admin::MARK, cli::TapOptions};
@@ -25,17 +25,16 @@ const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Prints batches until interrupted or until `--count` is reached.
 pub fn tap(options: &TapOptions) -> ExitCode {
-    wait(stream_batches(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
+    block_on(stream_batches(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
     let mut body = AdminClient::at(&options.node.server).open(&path).await?;
-    let (mut texts, mut left) = (
-        MessageSplitter::default(),
-        options.count.unwrap_or(u64::MAX),
-    );
+
+    let mut texts = MessageSplitter::default();
+    let mut remaining = options.count.unwrap_or(u64::MAX);
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|error| format!("lost the connection to the gateway: {error}"))?;
@@ -49,14 +48,15 @@ async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
                     json!({ "component": options.component, "text": text })
                 )
             } else {
-                format!("{}\n", plain(text.trim_end()))
+                format!("{}\n", escape_control(text.trim_end()))
             };
-            left -= 1;
-            if !write_streaming(&text)? || left == 0 {
+            remaining -= 1;
+            if !write_streaming(&text)? || remaining == 0 {
                 return Ok(());
             }
         }
     }
+
     Err(format!(
         "{} was removed, or live debugging was disabled",
         options.component
@@ -77,6 +77,7 @@ impl MessageSplitter {
         // The delimiter may span two chunks.
         let mut from = self.buffer.len().saturating_sub(mark.len() - 1);
         self.buffer.extend_from_slice(bytes);
+
         let mut texts = Vec::new();
         let find = |buffer: &[u8], from: usize| {
             let found = buffer[from..].windows(mark.len());
@@ -87,6 +88,7 @@ impl MessageSplitter {
             texts.push(String::from_utf8_lossy(&text[..text.len() - mark.len()]).into_owned());
             from = 0;
         }
+
         if self.buffer.len() > TEXT_BYTES_MAX {
             Err(
                 "the response has no message delimiter; check that --server is a Corten admin \

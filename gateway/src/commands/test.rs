@@ -33,7 +33,7 @@ const UNREADABLE: u8 = 2;
 
 /// Runs the tests and prints a report.
 pub fn test(options: &TestOptions) -> ExitCode {
-    let tested = run(options).and_then(|(outcomes, has_errors)| {
+    let tested = run_tests(options).and_then(|(outcomes, has_errors)| {
         write_out(&report::write(&outcomes, options.output))?;
         Ok(if has_errors {
             ExitCode::from(UNREADABLE)
@@ -50,10 +50,11 @@ pub fn test(options: &TestOptions) -> ExitCode {
 }
 
 /// Returns the outcome of each test, and whether any file failed to load.
-fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), CommandError> {
-    let wanted = options.run.as_deref().map(pattern).transpose()?;
-    let (mut outcomes, mut has_errors) = (Vec::new(), false);
-    for path in paths(&options.files)? {
+fn run_tests(options: &TestOptions) -> Result<(Vec<TestResult>, bool), CommandError> {
+    let filter = options.run.as_deref().map(pattern).transpose()?;
+    let mut outcomes = Vec::new();
+    let mut has_errors = false;
+    for path in find_test_files(&options.files)? {
         let file = match TestFile::read(&path) {
             Ok(file) => file,
             Err(reason) => {
@@ -62,21 +63,26 @@ fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), CommandError> {
                 continue;
             }
         };
+
         // A configuration error usually affects every test, so print it only once.
-        let mut known: HashMap<String, &str> = HashMap::new();
+        let mut first_by_error: HashMap<String, &str> = HashMap::new();
         for (line, test) in &file.tests {
-            if wanted.as_ref().is_some_and(|it| !it.is_match(&test.name)) {
+            if filter
+                .as_ref()
+                .is_some_and(|filter| !filter.is_match(&test.name))
+            {
                 continue;
             }
-            let begun = Instant::now();
+
+            let start = Instant::now();
             let failures = runner::run(&file, test, &options.config).unwrap_or_else(|reason| {
                 has_errors = true;
                 let reason = reason.to_string();
-                let same = known
+                let same = first_by_error
                     .get(&reason)
                     .map(|first| format!("same error as in test {first}"));
                 vec![same.unwrap_or_else(|| {
-                    known.insert(reason.clone(), &test.name);
+                    first_by_error.insert(reason.clone(), &test.name);
                     reason
                 })]
             });
@@ -84,11 +90,12 @@ fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), CommandError> {
                 file: file.source.name().to_owned(),
                 line: *line,
                 name: test.name.clone(),
-                took: begun.elapsed(),
+                took: start.elapsed(),
                 failures,
             });
         }
     }
+
     if outcomes.is_empty() && !has_errors {
         Err("no test matches --run".into())
     } else {
@@ -101,7 +108,7 @@ fn print_error(reason: &str) {
 }
 
 /// Expands directories to their test files, sorted by name.
-fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
+fn find_test_files(named: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     let mut paths = Vec::new();
     for path in named {
         if !path.is_dir() {
@@ -117,8 +124,8 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
             }
         }
         if inside.is_empty() {
-            let folder = path.display();
-            return Err(format!("no *.{EXTENSION} files in directory {folder}").into());
+            let directory = path.display();
+            return Err(format!("no *.{EXTENSION} files in directory {directory}").into());
         }
         inside.sort();
         paths.extend(inside);
@@ -127,6 +134,6 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 /// Returns the directory against which a file's relative paths are resolved.
-fn folder(path: &str) -> &Path {
+fn base_directory(path: &str) -> &Path {
     Path::new(path).parent().unwrap_or(Path::new(""))
 }

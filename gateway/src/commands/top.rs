@@ -14,9 +14,9 @@ use tokio::{
 };
 
 use super::{
-    admin::{AdminClient, wait},
+    admin::{AdminClient, block_on},
     fail,
-    status::{describe, path},
+    status::{format_status, status_path},
     write_streaming,
 };
 use crate::cli::TopOptions;
@@ -26,34 +26,34 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Refreshes the status until the user presses `q` or interrupts the process.
 pub fn top(options: &TopOptions) -> ExitCode {
-    let ended = wait(async {
+    let ended = block_on(async {
         let keyboard = io::stdout().is_terminal().then(RawTerminal::open).flatten();
         match keyboard {
             Some(keyboard) => tokio::select! {
-                ended = refresh(options) => ended,
+                ended = refresh_screen(options) => ended,
                 ended = keyboard.wait_for_quit() => Ok(ended?),
             },
-            None => refresh(options).await,
+            None => refresh_screen(options).await,
         }
     });
     ended.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn refresh(options: &TopOptions) -> Result<(), super::CommandError> {
+async fn refresh_screen(options: &TopOptions) -> Result<(), super::CommandError> {
     let is_terminal = io::stdout().is_terminal();
     let admin = AdminClient::at(&options.node.server);
     loop {
-        let status = admin.get(path(options.cluster)).await;
+        let status = admin.get(status_path(options.cluster)).await;
         let text = if is_terminal {
             let (rows, columns) = screen_size();
             // Keep polling after an error, because the node may be restarting.
             let text = status.map_or_else(
                 |error| error.to_string(),
-                |status| describe(&status, columns),
+                |status| format_status(&status, columns),
             );
-            format!("{CLEAR}{}", crop(&text, rows, columns))
+            format!("{CLEAR}{}", crop_to_screen(&text, rows, columns))
         } else {
-            format!("{}\n", describe(&status?, usize::MAX))
+            format!("{}\n", format_status(&status?, usize::MAX))
         };
         if !write_streaming(&text)? {
             return Ok(());
@@ -72,7 +72,7 @@ fn screen_size() -> (usize, usize) {
 
 /// Crops the text to the screen, so that the problems at the top do not scroll away. The last row
 /// is left for the cursor.
-fn crop(text: &str, rows: usize, columns: usize) -> String {
+fn crop_to_screen(text: &str, rows: usize, columns: usize) -> String {
     let cut = |line: &str| {
         if line.chars().count() > columns {
             line.chars().take(columns - 1).chain(['…']).collect()
@@ -147,8 +147,11 @@ mod tests {
     #[test]
     fn small_screen_keeps_first_lines() {
         let text = "All components are healthy.\n\nSIGNAL\nlogs\n";
-        assert_eq!(crop(text, 5, 80), text);
-        assert_eq!(crop(text, 4, 12), "All compone…\n\n2 more line…\n");
-        assert_eq!(crop(text, 2, 2), "4…\n");
+        assert_eq!(crop_to_screen(text, 5, 80), text);
+        assert_eq!(
+            crop_to_screen(text, 4, 12),
+            "All compone…\n\n2 more line…\n"
+        );
+        assert_eq!(crop_to_screen(text, 2, 2), "4…\n");
     }
 }

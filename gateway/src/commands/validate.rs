@@ -26,6 +26,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
+
     let sources = ConfigSources::new(options.path.clone())
         .with_format(&options.config)
         .for_any_host();
@@ -36,6 +37,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         Ok(files) => files,
         Err(reason) => return fail(reason),
     };
+
     for file in files
         .iter()
         .filter(|file| has_only_cr_line_ends(file.text()))
@@ -46,6 +48,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
             file.name()
         );
     }
+
     let stability = options.config.stability.into();
     let diagnostics = app::check(stability, &files);
     let format_hint = sources.format_hint();
@@ -56,24 +59,26 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
             first.extend(diagnostics.iter().take(1).cloned());
             first.render()
         }
-        OutputFormat::Text if options.report => report(&files, &diagnostics),
+        OutputFormat::Text if options.report => render_report(&files, &diagnostics),
         OutputFormat::Text => source_map::relocate(&diagnostics).render(),
         OutputFormat::Json => format!("{}\n", source_map::relocate(&diagnostics).to_json()),
     };
+
     if let Some(hint) = format_hint {
         let _ = writeln!(std::io::stderr(), "{hint}");
     }
     let is_missing = |found: &Diagnostic| found.message.ends_with(OUT_OF_SCOPE);
     if diagnostics.iter().any(is_missing)
-        && let Some(folder) = options.path.as_deref().and_then(shared_folder)
+        && let Some(directory) = options.path.as_deref().and_then(shared_folder)
     {
         let _ = writeln!(
             std::io::stderr(),
             "{} contains other *.alloy files; if they form one configuration, validate the \
              directory",
-            folder.display()
+            directory.display()
         );
     }
+
     if std::io::stdout().write_all(text.as_bytes()).is_err() || diagnostics.has_errors() {
         return ExitCode::FAILURE;
     }
@@ -88,22 +93,25 @@ fn has_only_cr_line_ends(text: &str) -> bool {
 
 /// Returns a file's directory if it contains other *.alloy files.
 fn shared_folder(file: &Path) -> Option<&Path> {
-    let folder = file.parent().filter(|_| file.is_file())?;
-    let folder = if folder == Path::new("") {
+    let directory = file.parent().filter(|_| file.is_file())?;
+    let directory = if directory == Path::new("") {
         Path::new(".")
     } else {
-        folder
+        directory
     };
-    let paths = fs::read_dir(folder)
+    let paths = fs::read_dir(directory)
         .ok()?
         .flatten()
         .map(|entry| entry.path());
-    let is_configuration = |path: &PathBuf| path.extension().is_some_and(|it| it == "alloy");
-    (paths.filter(is_configuration).take(2).count() == 2).then_some(folder)
+    let is_configuration = |path: &PathBuf| {
+        path.extension()
+            .is_some_and(|extension| extension == "alloy")
+    };
+    (paths.filter(is_configuration).take(2).count() == 2).then_some(directory)
 }
 
 /// Renders the diagnostics, followed by one compatibility line per component.
-fn report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
+fn render_report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
     let found = source_map::relocate(diagnostics).render();
     let between = if found.is_empty() { "" } else { "\n" };
     let components = alloy::report(files, diagnostics);

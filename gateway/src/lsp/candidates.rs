@@ -36,8 +36,8 @@ pub struct CompletionCandidate {
 
 /// Returns the completions for a block with the cursor between `before` and `behind`. `beside`
 /// holds the sibling blocks that can be referenced.
-pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> CompletionCandidates {
-    let texts = std::iter::once(format!("{before}{behind}")).chain(beside);
+pub fn candidates(before: &str, after: &str, siblings: Vec<String>) -> CompletionCandidates {
+    let texts = std::iter::once(format!("{before}{after}")).chain(siblings);
     let files = texts.enumerate().filter_map(|(number, text)| {
         let name = format!("block-{number}");
         Some(ConfigFile {
@@ -48,6 +48,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Completion
     let unit = ConfigurationFiles {
         files: files.collect(),
     };
+
     let Some((context, suggestions)) = suggestions(&unit, before.len() as u32) else {
         return CompletionCandidates::default();
     };
@@ -55,6 +56,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Completion
     if context.owner().is_none() {
         return CompletionCandidates::default();
     }
+
     let replaces = (
         before.len().saturating_sub(context.word.start as usize),
         (context.word.end as usize).saturating_sub(before.len()),
@@ -62,47 +64,51 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Completion
     let typed = before[before.len() - replaces.0..].to_lowercase();
     let line = before.rsplit('\n').next().unwrap_or_default();
     let indent = &line[..line.len() - line.trim_start().len()];
-    let rank = |choice: &Suggestion| {
-        let label = choice.label.to_lowercase();
+
+    let rank = |suggestion: &Suggestion| {
+        let label = suggestion.label.to_lowercase();
         let at = label.find(&typed)?;
         // Skip a word that is already complete.
         (label != typed).then_some(at > 0)
     };
     let ranked = suggestions
         .into_iter()
-        .filter_map(|choice| Some((rank(&choice)?, choice)));
+        .filter_map(|suggestion| Some((rank(&suggestion)?, suggestion)));
     let mut ranked: Vec<(bool, Suggestion)> = ranked.collect();
     ranked.sort_by_key(|(is_inside, _)| *is_inside);
+
     let all = ranked.into_iter().take(CANDIDATES_MAX);
     CompletionCandidates {
         replaces,
         is_value: context.attribute.is_some(),
-        all: all.map(|(_, choice)| candidate(choice, indent)).collect(),
+        all: all
+            .map(|(_, suggestion)| to_candidate(suggestion, indent))
+            .collect(),
     }
 }
 
-fn candidate(choice: Suggestion, indent: &str) -> CompletionCandidate {
+fn to_candidate(suggestion: Suggestion, indent: &str) -> CompletionCandidate {
     // Replace each snippet placeholder with its default text.
     let mut text = String::new();
-    let mut rest = choice.text.as_str();
+    let mut rest = suggestion.text.as_str();
     while let Some((plain, placeholder)) = rest.split_once("${") {
         text.push_str(plain);
-        let (proposed, behind) = placeholder.split_once('}').unwrap_or((placeholder, ""));
+        let (proposed, after) = placeholder.split_once('}').unwrap_or((placeholder, ""));
         text.push_str(
             proposed
                 .split_once(':')
                 .map_or("", |(_, proposed)| proposed),
         );
-        rest = behind;
+        rest = after;
     }
     text.push_str(rest);
     let text = text.replace('\n', &format!("\n{indent}"));
-    let (before, behind) = text.split_once("$0").unwrap_or((&text, ""));
+    let (before, after) = text.split_once("$0").unwrap_or((&text, ""));
     CompletionCandidate {
-        text: (before.to_owned(), behind.to_owned()),
-        label: choice.label,
-        detail: choice.detail,
-        documentation: choice.documentation,
+        text: (before.to_owned(), after.to_owned()),
+        label: suggestion.label,
+        detail: suggestion.detail,
+        documentation: suggestion.documentation,
     }
 }
 
@@ -111,10 +117,10 @@ mod tests {
     use super::*;
 
     /// Returns the completions at the `|` in the text.
-    fn at(text: &str) -> CompletionCandidates {
-        let (before, behind) = text.split_once('|').unwrap();
-        let beside = "loki.write \"next\" {\n}\nloki.process \"other\" {\n}";
-        candidates(before, behind, vec![beside.to_owned()])
+    fn candidates_at(text: &str) -> CompletionCandidates {
+        let (before, after) = text.split_once('|').unwrap();
+        let siblings = "loki.write \"next\" {\n}\nloki.process \"other\" {\n}";
+        candidates(before, after, vec![siblings.to_owned()])
     }
 
     fn labels(found: &CompletionCandidates) -> Vec<&str> {
@@ -123,22 +129,23 @@ mod tests {
 
     #[test]
     fn completes_fields_and_sibling_references() {
-        let found = at("loki.process \"a\" {\n\tforw|x\n}");
+        let found = candidates_at("loki.process \"a\" {\n\tforw|x\n}");
         assert_eq!(labels(&found), ["forward_to"]);
         assert_eq!((found.replaces, found.is_value), ((4, 1), false));
         assert_eq!(found.all[0].text, ("forward_to = ".into(), String::new()));
 
-        let found = at("loki.process \"a\" {\n\tforward_to = [|]\n}");
+        let found = candidates_at("loki.process \"a\" {\n\tforward_to = [|]\n}");
         assert!(found.is_value);
         assert_eq!(
             labels(&found),
             ["loki.write.next.receiver", "loki.process.other.receiver"]
         );
 
-        let found = at("loki.process \"a\" {\n\tstage.drop {\n\t\tvalue = string.for|\n\t}\n}");
+        let found =
+            candidates_at("loki.process \"a\" {\n\tstage.drop {\n\t\tvalue = string.for|\n\t}\n}");
         assert_eq!(labels(&found), ["string.format"]);
 
-        let found = at("loki.process \"a\" {\n\tstage.js|\n}");
+        let found = candidates_at("loki.process \"a\" {\n\tstage.js|\n}");
         let text = ("stage.json {\n\t\t".into(), "\n\t}".into());
         assert_eq!(found.all[0].text, text);
     }
@@ -154,7 +161,7 @@ mod tests {
             "loki.process \"a\" {\n\t// the stage|\n}",
             "loki.process \"a\" {\n\t/* the stage| */\n}",
         ] {
-            assert_eq!(at(text).all, [], "{text}");
+            assert_eq!(candidates_at(text).all, [], "{text}");
         }
     }
 }

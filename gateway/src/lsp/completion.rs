@@ -19,7 +19,11 @@ use crate::{
 };
 
 /// Returns the LSP completion items at an offset.
-pub(super) fn at(unit: &ConfigurationFiles, offset: u32, snippets: bool) -> Vec<CompletionItem> {
+pub(super) fn items_at(
+    unit: &ConfigurationFiles,
+    offset: u32,
+    snippets: bool,
+) -> Vec<CompletionItem> {
     let (Some(document), Some((context, suggestions))) =
         (unit.document(), suggestions(unit, offset))
     else {
@@ -28,7 +32,7 @@ pub(super) fn at(unit: &ConfigurationFiles, offset: u32, snippets: bool) -> Vec<
     let range = position::range(document, context.word);
     suggestions
         .into_iter()
-        .map(|choice| choice.item(range, snippets))
+        .map(|suggestion| suggestion.item(range, snippets))
         .collect()
 }
 
@@ -41,12 +45,12 @@ pub(super) fn suggestions(
     let suggestions = match &context.attribute {
         _ if context.in_comment => Vec::new(),
         None if context.in_string => Vec::new(),
-        None if context.owner().is_none() => blocks(unit, &context),
-        None => statements(&context),
+        None if context.owner().is_none() => suggest_blocks(unit, &context),
+        None => suggest_statements(&context),
         Some(name) => {
             let field = context.schema().and_then(|schema| schema.field(name));
             field
-                .map(|field| values(unit, &context, field))
+                .map(|field| suggest_values(unit, &context, field))
                 .unwrap_or_default()
         }
     };
@@ -89,7 +93,7 @@ impl Suggestion {
 }
 
 /// Returns the blocks allowed at the top level, in a `declare` or in a template.
-fn blocks(unit: &ConfigurationFiles, context: &CursorContext) -> Vec<Suggestion> {
+fn suggest_blocks(unit: &ConfigurationFiles, context: &CursorContext) -> Vec<Suggestion> {
     let (spaces, _) = context.split();
     let innermost = spaces.last().map(|space| space.name.as_str());
     let fits = |definition: &&Definition| {
@@ -98,18 +102,18 @@ fn blocks(unit: &ConfigurationFiles, context: &CursorContext) -> Vec<Suggestion>
     let is_allowed =
         |name: &&&str| innermost == Some("declare") || !matches!(**name, "argument" | "export");
     let structural = STRUCTURAL.iter().filter(is_allowed);
-    let structural = structural.map(|name| labelled(name, "part of the language"));
+    let structural = structural.map(|name| suggest_labelled(name, "part of the language"));
     let names = ScopeNames::at(unit, context);
     let around: Vec<&str> = spaces.iter().map(|space| space.id.as_str()).collect();
     // A custom component cannot instantiate itself.
     let usable = |block: &&Block| !around.contains(&block.id().as_str());
     let custom = names.declares.iter().filter(usable);
-    let custom = custom.map(|block| labelled(scope::label(block), "custom component"));
-    let components = TABLE.iter().filter(fits).map(component);
+    let custom = custom.map(|block| suggest_labelled(scope::label(block), "custom component"));
+    let components = TABLE.iter().filter(fits).map(suggest_component);
     components.chain(structural).chain(custom).collect()
 }
 
-fn labelled(name: &str, detail: &str) -> Suggestion {
+fn suggest_labelled(name: &str, detail: &str) -> Suggestion {
     Suggestion {
         label: name.to_owned(),
         kind: CompletionItemKind::MODULE,
@@ -120,8 +124,8 @@ fn labelled(name: &str, detail: &str) -> Suggestion {
 }
 
 /// Returns the attributes and blocks allowed in the innermost block.
-fn statements(context: &CursorContext) -> Vec<Suggestion> {
-    let mut suggestions = context.schema().map(fields).unwrap_or_default();
+fn suggest_statements(context: &CursorContext) -> Vec<Suggestion> {
+    let mut suggestions = context.schema().map(suggest_fields).unwrap_or_default();
     if let [.., last] = context.blocks.as_slice()
         && last.name == "foreach"
     {
@@ -136,7 +140,7 @@ fn statements(context: &CursorContext) -> Vec<Suggestion> {
     suggestions
 }
 
-fn component(definition: &Definition) -> Suggestion {
+fn suggest_component(definition: &Definition) -> Suggestion {
     let name = definition.name;
     let text = match definition.label {
         LabelRequirement::Required => format!("{name} \"${{1:default}}\" {{\n\t$0\n}}"),
@@ -151,12 +155,17 @@ fn component(definition: &Definition) -> Suggestion {
     }
 }
 
-fn fields(schema: &'static Schema) -> Vec<Suggestion> {
+fn suggest_fields(schema: &'static Schema) -> Vec<Suggestion> {
     let named = |field: &&Field| !matches!(field.kind, FieldKind::Label);
-    schema.fields.iter().filter(named).map(field).collect()
+    schema
+        .fields
+        .iter()
+        .filter(named)
+        .map(suggest_field)
+        .collect()
 }
 
-fn field(field: &Field) -> Suggestion {
+fn suggest_field(field: &Field) -> Suggestion {
     let name = &field.name;
     let (kind, text) = match &field.kind {
         FieldKind::Block { schema, .. } if schema().has_label() => (
@@ -176,7 +185,11 @@ fn field(field: &Field) -> Suggestion {
 }
 
 /// Returns the possible values of an attribute.
-fn values(unit: &ConfigurationFiles, context: &CursorContext, field: &Field) -> Vec<Suggestion> {
+fn suggest_values(
+    unit: &ConfigurationFiles,
+    context: &CursorContext,
+    field: &Field,
+) -> Vec<Suggestion> {
     let quote = if context.in_string { "" } else { "\"" };
     let mut suggestions: Vec<Suggestion> = field
         .keywords
@@ -186,11 +199,12 @@ fn values(unit: &ConfigurationFiles, context: &CursorContext, field: &Field) -> 
     if context.in_string {
         return suggestions;
     }
-    let wanted = element(&field.type_name);
+
+    let wanted = element_type(&field.type_name);
     if wanted == "bool" {
         suggestions.extend(["true", "false"].map(|word| word_choice(word, word, field)));
     }
-    suggestions.extend(references(unit, context, wanted));
+    suggestions.extend(suggest_references(unit, context, wanted));
     if !wanted.starts_with("capsule(") {
         let typed = unit.document().map(|document| document.slice(context.word));
         suggestions.extend(library_names(typed.unwrap_or_default()));
@@ -209,7 +223,7 @@ fn word_choice(word: &str, text: &str, field: &Field) -> Suggestion {
 }
 
 /// Returns the element type of a list type.
-fn element(type_name: &str) -> &str {
+fn element_type(type_name: &str) -> &str {
     let inner = type_name.strip_prefix("list(");
     inner
         .and_then(|inner| inner.strip_suffix(')'))
@@ -217,24 +231,35 @@ fn element(type_name: &str) -> &str {
 }
 
 /// Returns the exports of other components that have a compatible type.
-fn references(unit: &ConfigurationFiles, context: &CursorContext, wanted: &str) -> Vec<Suggestion> {
+fn suggest_references(
+    unit: &ConfigurationFiles,
+    context: &CursorContext,
+    wanted: &str,
+) -> Vec<Suggestion> {
     let own = context.owner().map(|block| block.id.as_str());
     let names = ScopeNames::at(unit, context);
+
     let mut suggestions = Vec::new();
     for (_, block) in &names.blocks {
-        let (id, name) = (block.id(), block.name.dotted());
+        let id = block.id();
+        let name = block.name.dotted();
         if own == Some(&id) {
             continue;
         }
         if name == "argument" {
-            suggestions.push(reference(format!("{id}.value"), "argument", String::new()));
+            suggestions.push(suggest_reference(
+                format!("{id}.value"),
+                "argument",
+                String::new(),
+            ));
         } else if let Some(declare) = names.declare(&name) {
             // The type of a custom component's export is not known until evaluation.
             let exports = declare.body.blocks();
             let exports = exports.filter(|block| block.name.dotted() == "export");
             let export = |block: &Block| format!("{id}.{}", scope::label(block));
-            suggestions
-                .extend(exports.map(|block| reference(export(block), "export", String::new())));
+            suggestions.extend(
+                exports.map(|block| suggest_reference(export(block), "export", String::new())),
+            );
         } else if let Some(definition) = REGISTRY.definition(&name) {
             let fits = |field: &&Field| {
                 if wanted.starts_with("capsule(") {
@@ -246,16 +271,17 @@ fn references(unit: &ConfigurationFiles, context: &CursorContext, wanted: &str) 
             let exports = (definition.exports)().fields.iter().filter(fits);
             suggestions.extend(exports.map(|export| {
                 let label = format!("{id}.{}", export.name);
-                reference(label, &export.type_name, hover::field(export))
+                suggest_reference(label, &export.type_name, hover::describe_field(export))
             }));
         }
     }
+
     let variables = names.variables.into_iter();
-    suggestions.extend(variables.map(|name| reference(name, "item", String::new())));
+    suggestions.extend(variables.map(|name| suggest_reference(name, "item", String::new())));
     suggestions
 }
 
-fn reference(label: String, detail: &str, documentation: String) -> Suggestion {
+fn suggest_reference(label: String, detail: &str, documentation: String) -> Suggestion {
     Suggestion {
         kind: CompletionItemKind::REFERENCE,
         detail: detail.to_owned(),
@@ -276,7 +302,7 @@ fn library_names(typed: &str) -> Vec<Suggestion> {
         let inside = library.get(name).and_then(Value::as_object);
         let is_inside = typed
             .split_once('.')
-            .is_some_and(|(begun, _)| begun == name);
+            .is_some_and(|(prefix, _)| prefix == name);
         match inside.filter(|_| is_inside) {
             Some(inside) => inside.keys().map(|key| format!("{name}.{key}")).collect(),
             None => vec![name.to_owned()],

@@ -44,7 +44,7 @@ impl CursorContext {
         let (lexed, _) = lex(source);
         let mut comments = lexed.comments.iter().flat_map(|group| &group.comments);
         let mut context = Self {
-            word: word(source, offset),
+            word: word_at(source, offset),
             in_comment: comments.any(|comment| {
                 // A line comment includes the position after its last character.
                 let last = if comment.text.starts_with("/*") {
@@ -56,6 +56,7 @@ impl CursorContext {
             }),
             ..Self::default()
         };
+
         let mut open = Vec::new();
         let mut statement: Vec<Token> = Vec::new();
         for token in lexed.tokens {
@@ -89,7 +90,7 @@ impl CursorContext {
         let in_value = matches!(open.last(), Some(OpenBracket::Value));
         match token.kind {
             TokenKind::LeftCurly if self.attribute.is_none() && !in_value => {
-                self.blocks.push(around(source, statement));
+                self.blocks.push(enclosing_block(source, statement));
                 open.push(OpenBracket::Block);
                 statement.clear();
             }
@@ -155,8 +156,9 @@ impl CursorContext {
     }
 }
 
-fn around(source: &SourceFile, statement: &[Token]) -> EnclosingBlock {
-    let (mut name, mut id) = (String::new(), String::new());
+fn enclosing_block(source: &SourceFile, statement: &[Token]) -> EnclosingBlock {
+    let mut name = String::new();
+    let mut id = String::new();
     for token in statement {
         let text = source.slice(token.span);
         if token.kind == TokenKind::String {
@@ -172,13 +174,13 @@ fn around(source: &SourceFile, statement: &[Token]) -> EnclosingBlock {
 }
 
 /// Returns the dotted name at an offset.
-fn word(source: &SourceFile, offset: u32) -> Span {
+fn word_at(source: &SourceFile, offset: u32) -> Span {
     let text = source.text();
     let offset = offset as usize;
-    let (before, behind) = text.split_at(offset.min(text.len()));
+    let (before, after) = text.split_at(offset.min(text.len()));
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '.';
     let start = before.trim_end_matches(is_part).len();
-    let end = text.len() - behind.trim_start_matches(is_part).len();
+    let end = text.len() - after.trim_start_matches(is_part).len();
     Span::new(start as u32, end as u32)
 }
 
@@ -187,7 +189,7 @@ mod tests {
     use super::*;
 
     /// Returns the context at the `|` in the text.
-    fn at(text: &str) -> (String, Option<String>, String, bool) {
+    fn context_at_marker(text: &str) -> (String, Option<String>, String, bool) {
         let offset = text.find('|').unwrap();
         let source = SourceFile::new("t", text.replacen('|', "", 1));
         let context = CursorContext::at(&source, offset as u32);
@@ -253,7 +255,7 @@ mod tests {
         ] {
             let attribute = attribute.map(str::to_owned);
             let expected = (ids.to_owned(), attribute, word.to_owned(), in_string);
-            assert_eq!(at(text), expected, "{text}");
+            assert_eq!(context_at_marker(text), expected, "{text}");
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Returns the header of the block that the name at an offset refers to.
-pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Location> {
+pub(super) fn find_at(unit: &ConfigurationFiles, offset: u32) -> Option<Location> {
     let document = unit.document()?;
     let context = CursorContext::at(document, offset);
     context.attribute.as_ref()?;
@@ -32,12 +32,12 @@ pub(super) fn resolve<'a>(
     // Inner scopes shadow outer ones.
     let mut inner_first = blocks.rev();
     inner_first.find_map(|(file, block)| {
-        let rest = rest(path, &block.id())?;
+        let rest = strip_id(path, &block.id())?;
         Some((file, block, rest))
     })
 }
 
-fn rest<'a>(path: &'a str, id: &str) -> Option<&'a str> {
+fn strip_id<'a>(path: &'a str, id: &str) -> Option<&'a str> {
     match path.strip_prefix(id)? {
         "" => Some(""),
         rest => rest.strip_prefix('.'),

@@ -45,7 +45,8 @@ pub(super) struct ConfigurationFiles {
 
 impl DocumentStore {
     pub(super) fn set(&mut self, uri: &Uri, text: String) {
-        let name = path(uri).map_or_else(|| uri.to_string(), |path| path.display().to_string());
+        let name =
+            file_path(uri).map_or_else(|| uri.to_string(), |path| path.display().to_string());
         self.open.insert(uri.clone(), SourceFile::new(name, text));
     }
 
@@ -63,15 +64,18 @@ impl DocumentStore {
     }
 
     /// The configuration that an open document belongs to.
-    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> ConfigurationFiles {
+    pub(super) fn unit(&self, uri: &Uri, includes_siblings: bool) -> ConfigurationFiles {
         let mut files: Vec<ConfigFile> = Vec::new();
         if let Some(source) = self.open.get(uri) {
-            let (uri, source) = (uri.clone(), source.clone());
+            let uri = uri.clone();
+            let source = source.clone();
             files.push(ConfigFile { uri, source });
         }
-        if folder && let Some(asked) = path(uri) {
-            let beside = siblings(&asked).into_iter().filter(|path| *path != asked);
-            files.extend(beside.filter_map(|path| self.file(&path)));
+        if includes_siblings && let Some(own_path) = file_path(uri) {
+            let others = list_siblings(&own_path)
+                .into_iter()
+                .filter(|path| *path != own_path);
+            files.extend(others.filter_map(|path| self.file(&path)));
         }
         ConfigurationFiles { files }
     }
@@ -81,9 +85,10 @@ impl DocumentStore {
         let open = self
             .open
             .iter()
-            .find(|(uri, _)| path(uri).as_deref() == Some(at));
+            .find(|(uri, _)| file_path(uri).as_deref() == Some(at));
         if let Some((uri, source)) = open {
-            let (uri, source) = (uri.clone(), source.clone());
+            let uri = uri.clone();
+            let source = source.clone();
             return Some(ConfigFile { uri, source });
         }
         let mut bytes = Vec::new();
@@ -102,16 +107,16 @@ impl DocumentStore {
 }
 
 /// Returns the path of a `file://` URI.
-fn path(uri: &Uri) -> Option<PathBuf> {
+fn file_path(uri: &Uri) -> Option<PathBuf> {
     let path = uri.as_str().strip_prefix("file://")?;
     let path = percent_decode_str(path).decode_utf8().ok()?;
     Some(PathBuf::from(&*path))
 }
 
 /// Lists the *.alloy files in a file's directory, sorted by name.
-fn siblings(file: &Path) -> Vec<PathBuf> {
-    let folder = file.parent().unwrap_or(Path::new("/"));
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn list_siblings(file: &Path) -> Vec<PathBuf> {
+    let directory = file.parent().unwrap_or(Path::new("/"));
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let alloy = |path: &PathBuf| {
         path.extension()
             .is_some_and(|extension| extension == "alloy")

@@ -7,7 +7,7 @@ use super::{context::CursorContext, definition::resolve, documents::Configuratio
 use crate::{graph::Definition, reference, registry::REGISTRY};
 
 /// Returns the hover text at an offset.
-pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
+pub(super) fn describe_at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
     let document = unit.document()?;
     let context = CursorContext::at(document, offset);
     let word = document.slice(context.word);
@@ -15,7 +15,7 @@ pub(super) fn at(unit: &ConfigurationFiles, offset: u32) -> Option<Hover> {
         _ if context.in_string || word.is_empty() => return None,
         (true, _) => reference_to(unit, &context, word)?,
         (false, true) => top_level(word)?,
-        (false, false) => field(context.schema()?.field(word)?),
+        (false, false) => describe_field(context.schema()?.field(word)?),
     };
     let kind = MarkupKind::Markdown;
     Some(Hover {
@@ -43,8 +43,9 @@ fn top_level(name: &str) -> Option<String> {
     ))
 }
 
-pub(super) fn field(field: &Field) -> String {
-    let (summary, doc) = (reference::field_summary(field), reference::describe(field));
+pub(super) fn describe_field(field: &Field) -> String {
+    let summary = reference::field_summary(field);
+    let doc = reference::describe(field);
     format!("`{}` ({summary})\n\n{doc}", field.name)
 }
 
@@ -55,13 +56,14 @@ fn reference_to(unit: &ConfigurationFiles, context: &CursorContext, path: &str) 
     let export = rest
         .split('.')
         .next()
-        .and_then(|name| export(definition, name));
-    let export = export.map(|export| format!("{}\n\n", field(export)));
+        .and_then(|name| find_export(definition, name));
+    let export = export.map(|export| format!("{}\n\n", describe_field(export)));
     let summary = reference::summary(definition);
-    let (export, id) = (export.unwrap_or_default(), block.id());
+    let export = export.unwrap_or_default();
+    let id = block.id();
     Some(format!("{export}`{id}`: {summary}"))
 }
 
-fn export(definition: &Definition, name: &str) -> Option<&'static Field> {
+fn find_export(definition: &Definition, name: &str) -> Option<&'static Field> {
     (definition.exports)().field(name)
 }

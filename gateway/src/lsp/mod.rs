@@ -51,7 +51,7 @@ pub struct ServerOptions {
 /// # Errors
 /// Returns protocol errors.
 pub fn serve(connection: &Connection, options: ServerOptions) -> Result<(), CommandError> {
-    let offered = serde_json::to_value(capabilities())?;
+    let offered = serde_json::to_value(server_capabilities())?;
     let client = connection.initialize(offered)?;
     let snippets = "/capabilities/textDocument/completion/completionItem/snippetSupport";
     let server = LanguageServer {
@@ -64,7 +64,7 @@ pub fn serve(connection: &Connection, options: ServerOptions) -> Result<(), Comm
     server.run()
 }
 
-fn capabilities() -> ServerCapabilities {
+fn server_capabilities() -> ServerCapabilities {
     ServerCapabilities {
         text_document_sync: Some(TextDocumentSyncCapability::Kind(TextDocumentSyncKind::FULL)),
         hover_provider: Some(HoverProviderCapability::Simple(true)),
@@ -104,6 +104,7 @@ impl LanguageServer<'_> {
                     Err(_) => None,
                 }
             };
+
             match message {
                 None => return Ok(()),
                 Some(Message::Request(request)) => {
@@ -131,17 +132,17 @@ impl LanguageServer<'_> {
         let Request { id, method, params } = request;
         let result = match method.as_str() {
             HoverRequest::METHOD => self.at(&params, |source, offset| {
-                json!(hover::at(
+                json!(hover::describe_at(
                     &self.documents.unit(source, self.options.folder),
                     offset
                 ))
             }),
             Completion::METHOD => self.at(&params, |source, offset| {
                 let unit = self.documents.unit(source, self.options.folder);
-                json!(completion::at(&unit, offset, self.snippets))
+                json!(completion::items_at(&unit, offset, self.snippets))
             }),
             GotoDefinition::METHOD => self.at(&params, |source, offset| {
-                json!(definition::at(
+                json!(definition::find_at(
                     &self.documents.unit(source, self.options.folder),
                     offset
                 ))

@@ -63,9 +63,9 @@ mod tests {
     fn columns_count_utf16_units() {
         let source = SourceFile::new("a", "ab\nç😀d = 1\r\n\nx");
         for (at, line, character) in [(0, 0, 0), (2, 0, 2), (5, 1, 1), (9, 1, 3), (17, 3, 0)] {
-            let place = Position { line, character };
-            assert_eq!(offset(&source, place), at, "{place:?}");
-            assert_eq!(position(&source, at), place, "{at}");
+            let cursor = Position { line, character };
+            assert_eq!(offset(&source, cursor), at, "{cursor:?}");
+            assert_eq!(position(&source, at), cursor, "{at}");
         }
         // Inside a surrogate pair, past the end of a line, and past the end of the text.
         for (line, character, at) in [(1, 2, 9), (0, 9, 2), (9, 0, 18)] {

@@ -61,14 +61,15 @@ impl<'a> ScopeNames<'a> {
         let Some((file, block)) = self.blocks.iter().find(|(_, block)| block.id() == id) else {
             return;
         };
-        let (file, block) = (*file, block.clone());
+        let file = *file;
+        let block = block.clone();
         if block.name.dotted() == "declare" {
             let inside = block.body.blocks();
             self.blocks = inside.map(|block| (file, block.clone())).collect();
             self.variables.clear();
             return;
         }
-        self.variables.extend(variable(&block));
+        self.variables.extend(loop_variable(&block));
         for template in block.body.blocks() {
             let inside = template.body.blocks();
             self.blocks
@@ -83,7 +84,7 @@ pub(super) fn label(block: &Block) -> &str {
 }
 
 /// Returns the loop variable of a `foreach` block.
-fn variable(block: &Block) -> Option<String> {
+fn loop_variable(block: &Block) -> Option<String> {
     block.body.statements.iter().find_map(|statement| {
         let Statement::Attribute(attribute) = statement else {
             return None;

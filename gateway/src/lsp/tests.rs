@@ -30,11 +30,11 @@ struct MockEditor {
 }
 
 impl MockEditor {
-    fn start(folder: bool) -> Self {
+    fn start(includes_siblings: bool) -> Self {
         let (server, connection) = Connection::memory();
         let options = ServerOptions {
             stability: Stability::GenerallyAvailable,
-            folder,
+            folder: includes_siblings,
         };
         let server = Some(std::thread::spawn(move || serve(&server, options)));
         let mut editor = Self {
@@ -120,7 +120,7 @@ impl MockEditor {
     }
 }
 
-fn labels(items: &Value) -> Vec<&str> {
+fn item_labels(items: &Value) -> Vec<&str> {
     let items = items.as_array().unwrap();
     items
         .iter()
@@ -163,7 +163,8 @@ fn diagnostics_have_positions_and_clear_when_fixed() {
 fn hover_shows_the_reference() {
     let mut editor = MockEditor::start(false);
     editor.open(URI, "");
-    let (before, behind) = ("otelcol.exporter.debug \"out\" { }\n", "\n");
+    let before = "otelcol.exporter.debug \"out\" { }\n";
+    let after = "\n";
     for (text, expected) in [
         (
             "otelcol.expor|ter.otlp \"x\" { }",
@@ -186,10 +187,11 @@ fn hover_shows_the_reference() {
             "Corten does not have it yet",
         ),
     ] {
-        let found = editor.at(HoverRequest::METHOD, &format!("{before}{text}{behind}"));
+        let found = editor.at(HoverRequest::METHOD, &format!("{before}{text}{after}"));
         let value = found["contents"]["value"].as_str().unwrap_or_default();
         assert!(value.contains(expected), "{text}: {found}");
     }
+
     let nothing = editor.at(HoverRequest::METHOD, "// comm|ent\n");
     assert!(nothing.is_null(), "{nothing}");
     editor.stop();
@@ -202,7 +204,7 @@ fn completion_depends_on_context() {
     let inside = |text: &str| {
         format!("otelcol.exporter.debug \"out\" {{ }}\notelcol.auth.basic \"b\" {{ }}\n{text}")
     };
-    for (text, some, none) in [
+    for (text, offered, absent) in [
         ("otelcol.exp|", "otelcol.exporter.otlp", "client"),
         (
             "otelcol.exporter.otlp \"x\" {\n\tcl|\n}",
@@ -286,13 +288,17 @@ fn completion_depends_on_context() {
         ),
     ] {
         let items = editor.at(Completion::METHOD, &inside(text));
-        let labels = labels(&items);
+        let labels = item_labels(&items);
         assert!(
-            labels.contains(&some),
-            "{text}: {some} is not in {labels:?}"
+            labels.contains(&offered),
+            "{text}: {offered} is not in {labels:?}"
         );
-        assert!(!labels.contains(&none), "{text}: {none} is in {labels:?}");
+        assert!(
+            !labels.contains(&absent),
+            "{text}: {absent} is in {labels:?}"
+        );
     }
+
     let items = editor.at(Completion::METHOD, "otelcol.exporter.ot|");
     let item = items
         .as_array()
@@ -330,10 +336,10 @@ fn formatting_matches_fmt_and_skips_invalid_documents() {
 
 #[test]
 fn definition_resolves_across_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let text = "\notelcol.exporter.debug \"out\" { }\n";
-    std::fs::write(folder.path().join("b.alloy"), text).unwrap();
-    let uri = |name: &str| format!("file://{}/{name}", folder.path().display());
+    std::fs::write(directory.path().join("b.alloy"), text).unwrap();
+    let uri = |name: &str| format!("file://{}/{name}", directory.path().display());
     let receiver = PIPELINE.lines().take(7).collect::<Vec<_>>().join("\n");
     for (in_folder, errors) in [(true, 0), (false, 1)] {
         let mut editor = MockEditor::start(in_folder);
@@ -344,15 +350,15 @@ fn definition_resolves_across_files() {
             "textDocument": { "uri": uri("a.alloy") },
             "position": { "line": 4, "character": 20 },
         });
-        let place = editor.request(GotoDefinition::METHOD, params).unwrap();
+        let location = editor.request(GotoDefinition::METHOD, params).unwrap();
         if in_folder {
-            assert_eq!(place["uri"], uri("b.alloy"));
+            assert_eq!(location["uri"], uri("b.alloy"));
             assert_eq!(
-                place["range"]["start"],
+                location["range"]["start"],
                 json!({ "line": 1, "character": 0 })
             );
         } else {
-            assert!(place.is_null(), "{place}")
+            assert!(location.is_null(), "{location}")
         }
         editor.stop();
     }
@@ -363,9 +369,9 @@ fn unsupported_and_invalid_requests_return_errors() {
     let mut editor = MockEditor::start(false);
     let refused = editor.request("textDocument/rename", json!({}));
     assert!(refused.unwrap_err().contains("not supported"));
-    let place =
+    let params =
         json!({ "textDocument": { "uri": URI }, "position": { "line": 0, "character": 0 } });
-    let unknown = editor.request(HoverRequest::METHOD, place);
+    let unknown = editor.request(HoverRequest::METHOD, params);
     assert!(unknown.unwrap_err().contains("is not open"));
     assert!(editor.request(HoverRequest::METHOD, json!(3)).is_err());
     editor.notify("textDocument/didOpen", json!({ "nonsense": true }));

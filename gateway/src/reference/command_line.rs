@@ -16,22 +16,22 @@ pub(super) fn page() -> String {
         // Writing to a `String` cannot fail.
         let _ = writeln!(out, "\n{about}");
     }
-    for command in commands(&program) {
-        subcommand(&mut out, "corten", command, 2);
+    for command in visible_subcommands(&program) {
+        write_subcommand(&mut out, "corten", command, 2);
     }
-    unused(&mut out);
+    write_ignored_flags(&mut out);
     let _ = write!(out, "\n{MARK}");
     out
 }
 
 /// Returns the visible subcommands, except `help`.
-fn commands(command: &Command) -> impl Iterator<Item = &Command> {
-    let shown = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
-    command.get_subcommands().filter(shown)
+fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    let is_visible = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
+    command.get_subcommands().filter(is_visible)
 }
 
 /// Renders a command under a heading of this level, followed by its subcommands.
-fn subcommand(out: &mut String, before: &str, command: &Command, level: usize) {
+fn write_subcommand(out: &mut String, before: &str, command: &Command, level: usize) {
     let name = format!("{before} {}", command.get_name());
     let about = command
         .get_about()
@@ -41,18 +41,18 @@ fn subcommand(out: &mut String, before: &str, command: &Command, level: usize) {
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let _ = writeln!(out, "\n```text\n{usage}\n```");
-    arguments(out, command);
+    write_arguments(out, command);
     if let Some(more) = command.get_after_long_help() {
         let _ = writeln!(out, "\n{}", more.to_string().trim_end());
     }
-    for command in commands(command) {
-        subcommand(out, &name, command, level + 1);
+    for command in visible_subcommands(command) {
+        write_subcommand(out, &name, command, level + 1);
     }
 }
 
-fn arguments(out: &mut String, command: &Command) {
-    let shown = |argument: &&Arg| !argument.is_hide_set() && argument.get_id() != "help";
-    let arguments: Vec<&Arg> = command.get_arguments().filter(shown).collect();
+fn write_arguments(out: &mut String, command: &Command) {
+    let is_visible = |argument: &&Arg| !argument.is_hide_set() && argument.get_id() != "help";
+    let arguments: Vec<&Arg> = command.get_arguments().filter(is_visible).collect();
     if arguments.is_empty() {
         return;
     }
@@ -61,15 +61,15 @@ fn arguments(out: &mut String, command: &Command) {
         let _ = writeln!(
             out,
             "| `{}` | {} | {} |",
-            written(argument),
-            help(argument),
+            argument_syntax(argument),
+            argument_help(argument),
             default(argument)
         );
     }
 }
 
 /// Formats an argument's syntax.
-fn written(argument: &Arg) -> String {
+fn argument_syntax(argument: &Arg) -> String {
     let mut text = match (argument.get_short(), argument.get_long()) {
         (Some(short), Some(long)) => format!("-{short}, --{long}"),
         (None, Some(long)) => format!("--{long}"),
@@ -95,7 +95,7 @@ fn written(argument: &Arg) -> String {
 }
 
 /// Returns an argument's description with its possible values.
-fn help(argument: &Arg) -> String {
+fn argument_help(argument: &Arg) -> String {
     let text = argument.get_long_help().or_else(|| argument.get_help());
     let mut text = markdown::cell(&text.map(ToString::to_string).unwrap_or_default());
     if !text.ends_with('.') {
@@ -118,7 +118,7 @@ fn help(argument: &Arg) -> String {
     text.replace('|', "\\|").replace("\\\\|", "\\|")
 }
 
-fn default(argument: &Arg) -> String {
+fn default_value(argument: &Arg) -> String {
     if !argument.get_action().takes_values() {
         return String::new();
     }
@@ -130,7 +130,7 @@ fn default(argument: &Arg) -> String {
 }
 
 /// Renders the Alloy flags that have no effect.
-fn unused(out: &mut String) {
+fn write_ignored_flags(out: &mut String) {
     out.push_str(
         "\n## Ignored `alloy run` flags\n\n`corten run` and `corten validate` accept these \
          flags and log a warning, unless the value matches what Corten does anyway.\n\n| Flag | \

@@ -14,32 +14,37 @@ pub(super) fn page() -> String {
          share.\n\n| Name | Description | Stability |\n|---|---|---|\n",
     );
     for definition in TABLE.iter() {
-        let (name, file) = (definition.name, file_name(definition));
-        let (summary, stability) = (markdown::summary(definition), definition.stability.as_str());
+        let name = definition.name;
+        let file = file_name(definition);
+        let summary = markdown::summary(definition);
+        let stability = definition.stability.as_str();
         // Writing to a `String` cannot fail.
         let _ = writeln!(out, "| [{name}]({file}) | {summary} | {stability} |");
     }
+
     out.push_str(
         "\nThe `argument`, `declare`, `export` and `foreach` blocks are part of the language; \
          see [modules](../process/modules.md).\n\n## Unsupported Alloy components\n\nA configuration \
          that uses one of these components fails to load. `corten validate` reports the line \
          and checks the rest of the file.\n\n",
     );
-    for (space, names) in missing() {
+    for (space, names) in unsupported_blocks() {
         let _ = writeln!(out, "- {space}: {}", names.join(", "));
     }
+
     out.push_str("\n| Intentionally omitted | Reason |\n|---|---|\n");
     for known in REGISTRY.alloy {
         if let Some(reason) = known.reason {
             let _ = writeln!(out, "| `{}` | {reason} |", known.name);
         }
     }
+
     let _ = write!(out, "\n{MARK}");
     out
 }
 
 /// Returns the unsupported Alloy blocks, grouped by namespace.
-fn missing() -> BTreeMap<&'static str, Vec<String>> {
+fn unsupported_blocks() -> BTreeMap<&'static str, Vec<String>> {
     let mut missing: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for known in REGISTRY.alloy {
         if !REGISTRY.has(known.name) {

@@ -24,12 +24,12 @@ pub fn component(definition: &Definition) -> String {
     let _ = writeln!(out, "\n## Usage\n\n```alloy\n{}```", skeleton);
     let schema = (definition.arguments)();
     out.push_str("\n## Arguments\n\n");
-    attributes(&mut out, schema, "This component has no arguments.");
-    let blocks = NestedBlocks::of(schema);
+    write_attributes(&mut out, schema, "This component has no arguments.");
+    let blocks = NestedBlocks::collect(schema);
     blocks.list(&mut out);
     blocks.sections(&mut out);
-    exports(&mut out, (definition.exports)());
-    missing(&mut out, definition);
+    write_exports(&mut out, (definition.exports)());
+    write_unsupported(&mut out, definition);
     if let Some(details) = markdown::find_details(definition) {
         let _ = write!(out, "\n{details}");
     }
@@ -58,7 +58,7 @@ fn stability_note(definition: &Definition) -> String {
 }
 
 /// Renders a block's attribute table, or `none` if it has no attributes.
-fn attributes(out: &mut String, schema: &Schema, none: &str) {
+fn write_attributes(out: &mut String, schema: &Schema, none: &str) {
     let fields: Vec<&Field> = schema
         .fields
         .iter()
@@ -78,7 +78,8 @@ fn attributes(out: &mut String, schema: &Schema, none: &str) {
             .default
             .as_ref()
             .map(|text| format!("`{}`", text.replace('|', "\\|")));
-        let (type_name, doc) = (&field.type_name, describe(field));
+        let type_name = &field.type_name;
+        let doc = describe(field);
         let _ = writeln!(
             out,
             "| {name} | `{type_name}` | {doc} | {} | {} |",
@@ -99,8 +100,8 @@ pub fn describe(field: &Field) -> String {
     if words.iter().any(|word| !text.contains(word)) {
         let _ = write!(text, " One of {}.", words.join(", "));
     }
-    if let Some(why) = field.unused {
-        let _ = write!(text, " Has no effect: {}.", markdown::cell(why));
+    if let Some(reason) = field.unused {
+        let _ = write!(text, " Has no effect: {}.", markdown::cell(reason));
     }
     text
 }
@@ -121,20 +122,22 @@ pub fn field_summary(field: &Field) -> String {
     text
 }
 
-fn exports(out: &mut String, schema: &Schema) {
+fn write_exports(out: &mut String, schema: &Schema) {
     out.push_str("\n## Exports\n\n");
     if schema.fields.is_empty() {
         return out.push_str("This component has no exports.\n");
     }
     out.push_str("| Name | Type | Description |\n|---|---|---|\n");
     for field in &schema.fields {
-        let (name, type_name, doc) = (&field.name, &field.type_name, describe(field));
+        let name = &field.name;
+        let type_name = &field.type_name;
+        let doc = describe(field);
         let _ = writeln!(out, "| `{name}` | `{type_name}` | {doc} |");
     }
 }
 
 /// Lists the arguments of Alloy's block that Corten does not support.
-fn missing(out: &mut String, definition: &Definition) {
+fn write_unsupported(out: &mut String, definition: &Definition) {
     let Some(missing) = alloy::missing(definition) else {
         return;
     };
@@ -171,7 +174,7 @@ struct NestedBlock {
 }
 
 impl NestedBlocks {
-    fn of(schema: &'static Schema) -> Self {
+    fn collect(schema: &'static Schema) -> Self {
         let mut blocks = Self { found: Vec::new() };
         blocks.add("", schema, &mut HashMap::new());
         blocks
@@ -212,30 +215,32 @@ impl NestedBlocks {
         if self.found.is_empty() {
             return;
         }
+
         out.push_str(
             "\n## Blocks\n\n| Block | Description | Required | Repeatable \
              |\n|---|---|---|---|\n",
         );
-        for found in &self.found {
-            let link = found.same_as.as_ref().unwrap_or(&found.path);
-            let path = &found.path;
+        for block in &self.found {
+            let link = block.same_as.as_ref().unwrap_or(&block.path);
+            let path = &block.path;
             let FieldKind::Block {
                 repeated, group, ..
-            } = &found.field.kind
+            } = &block.field.kind
             else {
                 continue;
             };
+
             let repeated = match (repeated, group) {
                 (_, Some(_)) => "yes, in order",
                 (true, None) => "yes",
                 (false, None) => "no",
             };
-            let required = if found.field.required { "yes" } else { "no" };
-            let doc = describe(found.field);
+            let required = if block.field.required { "yes" } else { "no" };
+            let doc = describe(block.field);
             let _ = writeln!(
                 out,
                 "| [`{path}`](#{}) | {doc} | {required} | {repeated} |",
-                anchor(link)
+                heading_anchor(link)
             );
         }
     }
@@ -244,18 +249,18 @@ impl NestedBlocks {
         for found in self.found.iter().filter(|found| found.same_as.is_none()) {
             let doc = markdown::markdown(found.schema.doc);
             let _ = writeln!(out, "\n### {}\n\n{doc}\n", found.path);
-            attributes(out, found.schema, "This block has no arguments.");
+            write_attributes(out, found.schema, "This block has no arguments.");
         }
     }
 }
 
 /// Returns a heading's anchor, as GitHub generates it.
-fn anchor(heading: &str) -> String {
-    let kept = |character: &char| character.is_alphanumeric() || " -_".contains(*character);
+fn heading_anchor(heading: &str) -> String {
+    let is_allowed = |character: &char| character.is_alphanumeric() || " -_".contains(*character);
     let text = heading
         .to_lowercase()
         .chars()
-        .filter(kept)
+        .filter(is_allowed)
         .collect::<String>();
     text.replace(' ', "-")
 }

@@ -7,7 +7,8 @@ use super::MARK;
 /// Rewrites each Markdown table as a list of entries, because its rows are wider than a terminal.
 pub fn plain_text(page: &str) -> String {
     let mut out = String::new();
-    let (mut header, mut in_code) = (None::<Vec<String>>, false);
+    let mut header = None::<Vec<String>>;
+    let mut in_code = false;
     for line in page.trim_end_matches(MARK).trim_end().lines() {
         in_code ^= line.starts_with("```");
         if in_code || !line.starts_with('|') {
@@ -15,16 +16,16 @@ pub fn plain_text(page: &str) -> String {
             let _ = writeln!(out, "{line}");
         } else if let Some(header) = &header {
             if !line.starts_with("|-") {
-                write_entry(&mut out, header, &cells(line));
+                write_entry(&mut out, header, &split_cells(line));
             }
         } else {
-            header = Some(cells(line));
+            header = Some(split_cells(line));
         }
     }
     out
 }
 
-fn cells(row: &str) -> Vec<String> {
+fn split_cells(row: &str) -> Vec<String> {
     let row = row.replace("\\|", "\0");
     let inner = row.trim().trim_matches('|').split('|');
     inner.map(|cell| cell.trim().replace('\0', "|")).collect()

@@ -18,12 +18,12 @@ pub(super) fn skeleton(definition: &Definition) -> String {
     if definition.label == LabelRequirement::Required {
         text.push_str(" \"LABEL\"");
     }
-    body(&mut text, (definition.arguments)(), 0);
+    write_body(&mut text, (definition.arguments)(), 0);
     let (file, _) = syntax::parse(&SourceFile::new("usage", text));
     syntax::print(&file)
 }
 
-fn body(text: &mut String, schema: &Schema, depth: usize) {
+fn write_body(text: &mut String, schema: &Schema, depth: usize) {
     let needed = |field: &&Field| field.required && !matches!(field.kind, FieldKind::Label);
     let fields: Vec<&Field> = schema.fields.iter().filter(needed).collect();
     if fields.is_empty() || depth > DEPTH_MAX {
@@ -38,7 +38,7 @@ fn body(text: &mut String, schema: &Schema, depth: usize) {
                 if schema.has_label() {
                     text.push_str(" \"LABEL\"");
                 }
-                body(text, schema, depth + 1);
+                write_body(text, schema, depth + 1);
             }
             _ => {
                 let value = placeholder(&field.name, &field.type_name, field.keywords);
@@ -66,7 +66,7 @@ pub(super) fn placeholder(name: &str, type_name: &str, keywords: &[&str]) -> Str
         );
     }
     if inner("capsule(").is_some() {
-        return exported(type_name);
+        return exported_placeholder(type_name);
     }
     match (type_name, keywords.first()) {
         (_, Some(word)) => format!("{word:?}"),
@@ -79,7 +79,7 @@ pub(super) fn placeholder(name: &str, type_name: &str, keywords: &[&str]) -> Str
 
 /// Returns a reference to an export of this capsule type, preferring the type's own family, such as
 /// `loki` for `capsule(loki.Receiver)`.
-fn exported(type_name: &str) -> String {
+fn exported_placeholder(type_name: &str) -> String {
     let family = type_name.trim_start_matches("capsule(").split('.').next();
     let is_of_it = |name: &str| name.split('.').next() == family;
     let export = |definition: &Definition| {

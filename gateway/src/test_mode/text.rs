@@ -37,7 +37,7 @@ const SIGNALS: [(&str, protos::Signal); 6] = [
 ];
 
 /// The signal of a JSON value, if it is an OTLP request.
-pub(crate) fn signal(value: &Value) -> Option<protos::Signal> {
+pub(crate) fn detect_signal(value: &Value) -> Option<protos::Signal> {
     let named = SIGNALS.iter().find(|(key, _)| value.get(key).is_some());
     named.map(|(_, signal)| *signal)
 }
@@ -51,7 +51,7 @@ const UNTOLD: i64 = i64::MIN;
 ///
 /// # Errors
 /// Fails if an item is not valid for the family.
-pub(crate) fn payloads(
+pub(crate) fn parse_payloads(
     family: TelemetryFamily,
     texts: &[String],
 ) -> Result<Vec<Payload>, CommandError> {
@@ -62,28 +62,30 @@ pub(crate) fn payloads(
             Ok(vec![Payload::Loki(LokiPayload::gather(lines))])
         }
         TelemetryFamily::Prometheus => {
-            let series = samples(texts, clock::milliseconds())?;
+            let series = parse_samples(texts, clock::milliseconds())?;
             Ok(vec![Payload::Prometheus(series)])
         }
         TelemetryFamily::Otlp => {
-            let (mut payloads, mut lines) = (Vec::new(), Vec::new());
+            let mut payloads = Vec::new();
+            let mut lines = Vec::new();
             for text in texts {
-                match request(text)? {
-                    Some((signal, body)) => payloads.push(otlp(signal, body)),
+                match parse_request(text)? {
+                    Some((signal, body)) => payloads.push(otlp_payload(signal, body)),
                     None => lines.push(TestLine::read(text).record()),
                 }
             }
+
             if !lines.is_empty() {
                 let scope = json!({ "logRecords": lines });
                 let resource = json!({ "scopeLogs": [scope] });
                 let text = json!({ "resourceLogs": [resource] }).to_string();
-                let found = request(&text)?;
-                payloads.extend(found.map(|(signal, body)| otlp(signal, body)));
+                let found = parse_request(&text)?;
+                payloads.extend(found.map(|(signal, body)| otlp_payload(signal, body)));
             }
             Ok(payloads)
         }
         TelemetryFamily::Pyroscope => {
-            let profiles = texts.iter().map(|text| match labels(text) {
+            let profiles = texts.iter().map(|text| match split_labels(text) {
                 Some((labels, "")) => Ok(LabeledProfile {
                     labels,
                     content: ProfileContent::Pprof {
@@ -101,13 +103,13 @@ pub(crate) fn payloads(
     }
 }
 
-fn otlp(signal: protos::Signal, body: Bytes) -> Payload {
+fn otlp_payload(signal: protos::Signal, body: Bytes) -> Payload {
     let items = count_items(signal, &body);
     Payload::Otlp(OtlpPayload::plain(signal, items, body))
 }
 
 /// Encodes the text as protobuf, if it is an OTLP JSON request.
-fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, CommandError> {
+fn parse_request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, CommandError> {
     let value = match serde_json::from_str::<Value>(text) {
         Ok(value) => value,
         Err(error) if SIGNALS.iter().any(|(key, _)| text.contains(key)) => {
@@ -115,7 +117,7 @@ fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, CommandError> 
         }
         Err(_) => return Ok(None),
     };
-    let Some(signal) = signal(&value) else {
+    let Some(signal) = detect_signal(&value) else {
         return Ok(None);
     };
     let budget = Budget::for_bodies(text.len() as u64);
@@ -125,7 +127,7 @@ fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, CommandError> 
 }
 
 /// Parses samples in the exposition format. Samples without a timestamp get `now`.
-fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, CommandError> {
+fn parse_samples(texts: &[String], now: i64) -> Result<PrometheusPayload, CommandError> {
     let options = exposition::Options::default();
     let mut parser = exposition::Parser::new(exposition::Format::Text, options);
     for text in texts {
@@ -133,7 +135,9 @@ fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, CommandError
         parser.feed(b"\n");
     }
     parser.finish();
-    let (mut writer, mut labels) = (SeriesWriter::new(), LabelSet::new());
+
+    let mut writer = SeriesWriter::new();
+    let mut labels = LabelSet::new();
     loop {
         let entry = parser.next();
         let entry = entry.map_err(|error| format!("the samples cannot be read: {error}"))?;
@@ -157,12 +161,13 @@ fn samples(texts: &[String], now: i64) -> Result<PrometheusPayload, CommandError
             Some(_) => {}
         }
     }
+
     let (body, written) = writer.take();
     Ok(PrometheusPayload::new(body.into(), written))
 }
 
 /// The streams of a push request.
-pub(crate) fn streams(request: &[u8]) -> LokiPayload {
+pub(crate) fn decode_streams(request: &[u8]) -> LokiPayload {
     let streams = protos::loki::streams(request).map(|stream| {
         let entries = stream.entries().map(|entry| LokiEntry {
             timestamp_nanoseconds: entry.timestamp_nanoseconds(),
@@ -192,14 +197,15 @@ impl<'t> TestLine<'t> {
     fn read(text: &'t str) -> Self {
         let timed = text.split_once(' ').and_then(|(time, rest)| {
             let time = time.parse::<Timestamp>().ok()?;
-            Some((time, labels(rest)?))
+            Some((time, split_labels(rest)?))
         });
         let (time, found) = match timed {
             Some((time, found)) => (Some(time), Some(found)),
-            None => (None, labels(text)),
+            None => (None, split_labels(text)),
         };
         let Some((first, rest)) = found else {
-            let (labels, metadata) = (None, None);
+            let labels = None;
+            let metadata = None;
             return Self {
                 time,
                 labels,
@@ -207,7 +213,7 @@ impl<'t> TestLine<'t> {
                 text,
             };
         };
-        let (metadata, text) = match labels(rest) {
+        let (metadata, text) = match split_labels(rest) {
             Some((metadata, rest)) => (Some(metadata), rest),
             None => (None, rest),
         };
@@ -250,8 +256,9 @@ impl<'t> TestLine<'t> {
 }
 
 /// Splits `{job="a"} text` into its leading labels and the rest. A JSON line has no labels.
-fn labels(text: &str) -> Option<(Labels, &str)> {
-    let (mut quote, mut is_escaped) = (None, false);
+fn split_labels(text: &str) -> Option<(Labels, &str)> {
+    let mut quote = None;
+    let mut is_escaped = false;
     for (at, letter) in text.char_indices() {
         match quote {
             Some(_) if is_escaped => is_escaped = false,
@@ -296,67 +303,74 @@ pub(crate) enum OutputComparison {
 /// Fails if the expected output cannot be parsed.
 pub(crate) fn compare(
     expected: &[String],
-    came: &[Payload],
+    actual: &[Payload],
 ) -> Result<OutputComparison, CommandError> {
     let mut requests = Vec::new();
     for text in expected {
-        requests.extend(request(text)?);
+        requests.extend(parse_request(text)?);
     }
     if let Some((signal, _)) = requests.first() {
         let signal = *signal;
-        let bodies = requests.into_iter().filter(|(of, _)| *of == signal);
+        let bodies = requests.into_iter().filter(|(other, _)| *other == signal);
         let bodies: Vec<Bytes> = bodies.map(|(_, body)| body).collect();
-        let came = came.iter().filter_map(|payload| payload.otlp().ok());
-        let came = came.filter(|otlp| otlp.signal() == signal);
-        let came: Result<Vec<Bytes>, _> = came.map(OtlpPayload::bytes).collect();
-        let came = came?;
+        let actual = actual.iter().filter_map(|payload| payload.otlp().ok());
+        let actual = actual.filter(|otlp| otlp.signal() == signal);
+        let actual: Result<Vec<Bytes>, _> = actual.map(OtlpPayload::bytes).collect();
+        let actual = actual?;
         return Ok(OutputComparison::Request {
             signal,
             expected: protos::merge(&bodies),
-            came: protos::merge(&came),
+            came: protos::merge(&actual),
         });
     }
+
     let is_series = |payload: &Payload| matches!(payload, Payload::Prometheus(_));
-    if came.iter().any(is_series) {
-        let expected = prometheus_pipeline::echo::samples(samples(expected, UNTOLD)?.body());
+    if actual.iter().any(is_series) {
+        let expected = prometheus_pipeline::echo::samples(parse_samples(expected, UNTOLD)?.body());
         let is_timed = expected.iter().any(|(_, time)| *time != UNTOLD);
         let write = |(text, time): (String, i64)| {
             if is_timed && time != UNTOLD {
-                format!("{} {time}", rounded(text))
+                format!("{} {time}", round_value(text))
             } else {
-                rounded(text)
+                round_value(text)
             }
         };
-        let came = came.iter().filter_map(|payload| payload.prometheus().ok());
-        let came = came.flat_map(|series| prometheus_pipeline::echo::samples(series.body()));
+        let actual = actual
+            .iter()
+            .filter_map(|payload| payload.prometheus().ok());
+        let actual = actual.flat_map(|series| prometheus_pipeline::echo::samples(series.body()));
         return Ok(OutputComparison::Items {
-            came: came.map(write).collect(),
+            came: actual.map(write).collect(),
             expected: expected.into_iter().map(write).collect(),
         });
     }
+
     let is_profile = |payload: &Payload| matches!(payload, Payload::Pyroscope(_));
-    if came.iter().any(is_profile) {
-        let write = |text: &String| match labels(text) {
+    if actual.iter().any(is_profile) {
+        let write = |text: &String| match split_labels(text) {
             Some((labels, "")) => labels.to_string(),
             _ => text.clone(),
         };
-        let came = came
+        let actual = actual
             .iter()
-            .flat_map(|payload| items(payload, DisplayedFields::ALL));
+            .flat_map(|payload| format_items(payload, DisplayedFields::ALL));
         return Ok(OutputComparison::Items {
-            came: came.collect(),
+            came: actual.collect(),
             expected: expected.iter().map(write).collect(),
         });
     }
+
     let lines: Vec<TestLine<'_>> = expected.iter().map(|text| TestLine::read(text)).collect();
     let shown = DisplayedFields {
         time: lines.iter().any(|line| line.time.is_some()),
         labels: lines.iter().any(|line| line.labels.is_some()),
         metadata: lines.iter().any(|line| line.metadata.is_some()),
     };
-    let came = came.iter().flat_map(|payload| items(payload, shown));
+    let actual = actual
+        .iter()
+        .flat_map(|payload| format_items(payload, shown));
     Ok(OutputComparison::Items {
-        came: came.collect(),
+        came: actual.collect(),
         expected: lines
             .into_iter()
             .map(|line| shown.expected(&line))
@@ -366,7 +380,7 @@ pub(crate) fn compare(
 
 /// Rounds a sample's value so that the order of floating-point additions does not affect
 /// comparison.
-fn rounded(text: String) -> String {
+fn round_value(text: String) -> String {
     let Some((series, number)) = text.rsplit_once(' ') else {
         return text;
     };
@@ -404,7 +418,8 @@ impl DisplayedFields {
     fn expected(self, line: &TestLine<'_>) -> String {
         let labels = |labels: &Option<Labels>| labels.clone().unwrap_or_default();
         let time = line.time.map(|time| time.to_string());
-        let (own, metadata) = (labels(&line.labels), labels(&line.metadata));
+        let own = labels(&line.labels);
+        let metadata = labels(&line.metadata);
         self.write(time, &own, &metadata, line.text)
     }
 
@@ -419,18 +434,18 @@ impl DisplayedFields {
         let time = time.filter(|_| self.time);
         let labels = self.labels.then(|| labels.to_string());
         // Omit empty metadata.
-        let metadata = Some(metadata).filter(|it| self.metadata && !it.is_empty());
+        let metadata = Some(metadata).filter(|metadata| self.metadata && !metadata.is_empty());
         let line = line.replace('\n', "\\n");
         let parts = [time, labels, metadata.map(ToString::to_string), Some(line)];
         parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
 }
 
-/// Formats the first items of a payload in the form that [`payloads`] parses. Items with no text
+/// Formats the first items of a payload in the form that [`parse_payloads`] parses. Items with no text
 /// form are skipped.
-pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
+pub(crate) fn format_as_input(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
     let lines = match payload {
-        Payload::Loki(_) => items(payload, DisplayedFields::WHOLE),
+        Payload::Loki(_) => format_items(payload, DisplayedFields::WHOLE),
         Payload::Prometheus(series) => {
             let samples = prometheus_pipeline::echo::samples(series.body()).into_iter();
             // This pattern identifies histograms.
@@ -448,14 +463,14 @@ pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
             request.into_iter().collect()
         }
         Payload::OtlpProfiles(_) => Vec::new(),
-        Payload::Pyroscope(_) => items(payload, DisplayedFields::ALL),
+        Payload::Pyroscope(_) => format_items(payload, DisplayedFields::ALL),
     };
     let count = usize::try_from(items_max.get()).unwrap_or(usize::MAX);
     lines.into_iter().take(count).collect()
 }
 
 /// Formats the items of a payload, one per line.
-pub(crate) fn items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
+pub(crate) fn format_items(payload: &Payload, shown: DisplayedFields) -> Vec<String> {
     match payload {
         Payload::Loki(loki) => {
             let lines = loki.streams().iter().flat_map(|stream| {
@@ -488,6 +503,7 @@ fn otlp_items(otlp: &OtlpPayload, shown: DisplayedFields) -> Option<Vec<String>>
         protos::Signal::Metrics => ["resourceMetrics", "scopeMetrics", "metrics"],
         protos::Signal::Traces => ["resourceSpans", "scopeSpans", "spans"],
     };
+
     let list = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
     let mut all = Vec::new();
     for resource in list(&request, resources) {
@@ -498,14 +514,14 @@ fn otlp_items(otlp: &OtlpPayload, shown: DisplayedFields) -> Option<Vec<String>>
             all.push(match otlp.signal() {
                 protos::Signal::Logs => {
                     let attributes = [&resource["resource"], &item].into_iter();
-                    let attributes = attributes.flat_map(|of| list(of, "attributes"));
+                    let attributes = attributes.flat_map(|owner| list(owner, "attributes"));
                     let labels = attributes.map(|attribute| {
                         let name = attribute["key"].as_str().unwrap_or_default().to_owned();
-                        (name, any(&attribute["value"]))
+                        (name, format_any_value(&attribute["value"]))
                     });
                     let entry = LokiEntry {
-                        timestamp_nanoseconds: nanoseconds(&item["timeUnixNano"]),
-                        line: any(&item["body"]),
+                        timestamp_nanoseconds: parse_nanoseconds(&item["timeUnixNano"]),
+                        line: format_any_value(&item["body"]),
                         metadata: Vec::new(),
                     };
                     shown.came(&labels.collect::<Labels>(), &entry)
@@ -518,8 +534,8 @@ fn otlp_items(otlp: &OtlpPayload, shown: DisplayedFields) -> Option<Vec<String>>
 }
 
 /// Formats an `AnyValue` as text, with arrays and maps as JSON.
-fn any(value: &Value) -> String {
-    match plain(value) {
+fn format_any_value(value: &Value) -> String {
+    match untag_value(value) {
         Value::String(text) => text,
         Value::Null => String::new(),
         other => other.to_string(),
@@ -527,18 +543,18 @@ fn any(value: &Value) -> String {
 }
 
 /// Converts an `AnyValue` to plain JSON without type tags.
-fn plain(value: &Value) -> Value {
+fn untag_value(value: &Value) -> Value {
     let held = value.as_object().and_then(|kinds| kinds.iter().next());
     let Some((kind, held)) = held else {
         return Value::Null;
     };
     let values = held["values"].as_array().into_iter().flatten();
     match (&**kind, held) {
-        ("arrayValue", _) => values.map(plain).collect(),
+        ("arrayValue", _) => values.map(untag_value).collect(),
         ("kvlistValue", _) => {
             let pairs = values.map(|pair| {
                 let key = pair["key"].as_str().unwrap_or_default().to_owned();
-                (key, plain(&pair["value"]))
+                (key, untag_value(&pair["value"]))
             });
             Value::Object(pairs.collect())
         }
@@ -550,7 +566,7 @@ fn plain(value: &Value) -> Value {
     }
 }
 
-fn nanoseconds(value: &Value) -> i64 {
+fn parse_nanoseconds(value: &Value) -> i64 {
     let text = value.as_str().unwrap_or_default();
     text.parse().unwrap_or_default()
 }
@@ -559,16 +575,19 @@ fn nanoseconds(value: &Value) -> i64 {
 mod tests {
     use super::*;
 
-    fn sides(
+    fn compared_items(
         family: TelemetryFamily,
         input: &[&str],
         expected: &[&str],
     ) -> (Vec<String>, Vec<String>) {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         let input: Vec<String> = own(input);
-        let came = payloads(family, &input).unwrap();
-        match compare(&own(expected), &came).unwrap() {
-            OutputComparison::Items { expected, came } => (expected, came),
+        let actual = parse_payloads(family, &input).unwrap();
+        match compare(&own(expected), &actual).unwrap() {
+            OutputComparison::Items {
+                expected,
+                came: actual,
+            } => (expected, actual),
             other => panic!("{other:?}"),
         }
     }
@@ -582,31 +601,33 @@ mod tests {
             r#"{ job = "a" } {trace="1"} {"a": 1}"#,
             full,
         ] {
-            let (expected, came) = sides(TelemetryFamily::Loki, &[full], &[expected]);
-            assert_eq!(expected, came);
+            let (expected, actual) = compared_items(TelemetryFamily::Loki, &[full], &[expected]);
+            assert_eq!(expected, actual);
         }
-        let (expected, came) = sides(TelemetryFamily::Loki, &["a line"], &[r#"{job="a"} a line"#]);
+        let (expected, actual) =
+            compared_items(TelemetryFamily::Loki, &["a line"], &[r#"{job="a"} a line"#]);
         assert_eq!(
-            (&*expected[0], &*came[0]),
+            (&*expected[0], &*actual[0]),
             (r#"{job="a"} a line"#, "{} a line")
         );
     }
 
     #[test]
     fn profiles_are_compared_by_labels() {
-        let (expected, came) = sides(
+        let (expected, actual) = compared_items(
             TelemetryFamily::Pyroscope,
             &["{a=\"b\"}"],
             &["{ a = \"b\" }"],
         );
-        assert_eq!((&*came[0], &expected), ("{a=\"b\"}", &came));
-        assert!(payloads(TelemetryFamily::Pyroscope, &["{a=\"b\"} x".to_owned()]).is_err());
+        assert_eq!((&*actual[0], &expected), ("{a=\"b\"}", &actual));
+        assert!(parse_payloads(TelemetryFamily::Pyroscope, &["{a=\"b\"} x".to_owned()]).is_err());
     }
 
     #[test]
     fn lines_become_log_records_for_otlp_components() {
-        let (expected, came) = sides(TelemetryFamily::Otlp, &[r#"{a="b"} x"#], &[r#"{a="b"} x"#]);
-        assert_eq!(expected, came);
+        let (expected, actual) =
+            compared_items(TelemetryFamily::Otlp, &[r#"{a="b"} x"#], &[r#"{a="b"} x"#]);
+        assert_eq!(expected, actual);
     }
 
     #[test]
@@ -616,8 +637,9 @@ mod tests {
             ("a 0.3999", "a 0.4", false),
             ("a 1767312000000123", "a 1767312000000124", false),
         ] {
-            let (expected, came) = sides(TelemetryFamily::Prometheus, &[input], &[expected]);
-            assert_eq!(expected == came, is_same, "{input}");
+            let (expected, actual) =
+                compared_items(TelemetryFamily::Prometheus, &[input], &[expected]);
+            assert_eq!(expected == actual, is_same, "{input}");
         }
     }
 
@@ -628,8 +650,9 @@ mod tests {
         let request = format!(
             r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{{"body": {body}}}]}}]}}]}}"#
         );
-        let (expected, came) = sides(TelemetryFamily::Otlp, &[&request], &[r#"{"a":[1,"b"]}"#]);
-        assert_eq!(expected, came);
+        let (expected, actual) =
+            compared_items(TelemetryFamily::Otlp, &[&request], &[r#"{"a":[1,"b"]}"#]);
+        assert_eq!(expected, actual);
     }
 
     #[test]
@@ -644,14 +667,16 @@ mod tests {
             (TelemetryFamily::Prometheus, "up{a=\"2\"} 1 1500"),
             (TelemetryFamily::Otlp, request),
         ] {
-            let payload = payloads(family, &[text.to_owned()]).unwrap().remove(0);
-            let all = |payload| written(payload, NonZeroU64::new(10).unwrap());
+            let payload = parse_payloads(family, &[text.to_owned()])
+                .unwrap()
+                .remove(0);
+            let all = |payload| format_as_input(payload, NonZeroU64::new(10).unwrap());
             let first = all(&payload);
             assert_eq!(first.len(), 1);
-            assert_eq!(all(&payloads(family, &first).unwrap()[0]), first);
+            assert_eq!(all(&parse_payloads(family, &first).unwrap()[0]), first);
         }
-        let both = payloads(TelemetryFamily::Otlp, &[request.to_owned()]).unwrap();
-        let one = written(&both[0], NonZeroU64::MIN);
+        let both = parse_payloads(TelemetryFamily::Otlp, &[request.to_owned()]).unwrap();
+        let one = format_as_input(&both[0], NonZeroU64::MIN);
         assert!(
             one[0].contains("\"a\"") && !one[0].contains("\"b\""),
             "{one:?}"
@@ -660,26 +685,31 @@ mod tests {
 
     #[test]
     fn sample_comparison_ignores_formatting() {
-        let (expected, came) = sides(
+        let (expected, actual) = compared_items(
             TelemetryFamily::Prometheus,
             &["# TYPE up gauge", "up{b=\"1\",a=\"2\"} 1"],
             &["up{ a = \"2\", b = \"1\" } 1.0"],
         );
-        assert_eq!(expected, came);
-        let (expected, came) = sides(TelemetryFamily::Prometheus, &["up 1 1500"], &["up 1 2500"]);
-        assert_eq!((&*expected[0], &*came[0]), ("up 1 2500", "up 1 1500"));
+        assert_eq!(expected, actual);
+        let (expected, actual) =
+            compared_items(TelemetryFamily::Prometheus, &["up 1 1500"], &["up 1 2500"]);
+        assert_eq!((&*expected[0], &*actual[0]), ("up 1 2500", "up 1 1500"));
     }
 
     #[test]
     fn otlp_requests_are_compared_as_requests() {
         let request = r#"{"resourceSpans": [{"scopeSpans": [{"spans": [{"name": "a"}]}]}]}"#;
         let texts = [request.to_owned()];
-        let came = payloads(TelemetryFamily::Otlp, &texts).unwrap();
-        let OutputComparison::Request { expected, came, .. } = compare(&texts, &came).unwrap()
+        let actual = parse_payloads(TelemetryFamily::Otlp, &texts).unwrap();
+        let OutputComparison::Request {
+            expected,
+            came: actual,
+            ..
+        } = compare(&texts, &actual).unwrap()
         else {
             panic!("not a request");
         };
-        assert_eq!(expected, came);
-        assert!(payloads(TelemetryFamily::Otlp, &[request.replace("]}]}", "")]).is_err());
+        assert_eq!(expected, actual);
+        assert!(parse_payloads(TelemetryFamily::Otlp, &[request.replace("]}]}", "")]).is_err());
     }
 }

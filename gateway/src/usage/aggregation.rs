@@ -6,7 +6,7 @@ use protos::prometheus::{NAME, SeriesView};
 use serde::{Deserialize, Serialize};
 use syntax::pattern::quote;
 
-use super::{DistinctCount, breakdown::series_id, rule::text};
+use super::{DistinctCount, breakdown::series_id, rule::string_literal};
 
 /// Labels that identify a process. They are removed together, because any one of them would keep
 /// the series apart.
@@ -237,9 +237,9 @@ impl FamilySavings {
             self.classic_histograms.contains(family) || self.families[family].is_native_histogram;
         let selector = if is_histogram {
             let pattern = format!("{}({})?", quote(family), HISTOGRAM_SUFFIXES.join("|"));
-            format!("{{__name__=~{}}}", text(&pattern))
+            format!("{{__name__=~{}}}", string_literal(&pattern))
         } else {
-            format!("{{__name__={}}}", text(family))
+            format!("{{__name__={}}}", string_literal(family))
         };
         let metric_type = if is_histogram {
             "\"histogram\""
@@ -250,7 +250,7 @@ impl FamilySavings {
         };
 
         let selector = selector.replace('`', "\\x60");
-        let labels: Vec<_> = labels.iter().map(|label| text(label)).collect();
+        let labels: Vec<_> = labels.iter().map(|label| string_literal(label)).collect();
         format!(
             "rule {{\n\tmatch   = `{selector}`\n\ttype    = {metric_type}\n\twithout = [{}]\n}}",
             labels.join(", ")

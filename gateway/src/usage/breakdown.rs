@@ -69,53 +69,56 @@ struct BatchTotals {
 }
 
 /// Returns a batch's totals per group.
-pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
+pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
     let form = match &batch.payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => DataModel::Otlp,
         Payload::Prometheus(_) => DataModel::Prometheus,
         Payload::Loki(_) => DataModel::Loki,
         Payload::Pyroscope(_) => DataModel::Pyroscope,
     };
-    let mut measure = BatchTotals {
+    let mut totals = BatchTotals {
         signal: batch.signal(),
         form,
         sums: HashMap::new(),
     };
+
     match &batch.payload {
         Payload::Otlp(otlp) => {
             // The payload was validated on ingestion.
             if let Ok(body) = otlp.bytes() {
-                measure.otlp(&body);
+                totals.otlp(&body);
             }
         }
-        Payload::OtlpProfiles(profiles) => measure.otlp_profiles(&profiles.body),
+        Payload::OtlpProfiles(profiles) => totals.otlp_profiles(&profiles.body),
         Payload::Prometheus(series) => {
             for series in protos::prometheus::series(series.body()) {
                 let labels = series.labels();
-                let (items, bytes) = (series.items(), series.bytes().len() as u64);
-                measure.add(
+                let items = series.items();
+                let bytes = series.bytes().len() as u64;
+                totals.add(
                     UsageDimension::Metric,
                     labels.get(protos::prometheus::NAME),
                     items,
                     bytes,
                 );
+
                 let id = labels
                     .iter()
                     .fold(0, |id, (name, value)| series_id(id, name, value));
-                let has_few_groups = measure.sums.len() < SAVINGS_GROUPS_MAX;
+                let has_few_groups = totals.sums.len() < SAVINGS_GROUPS_MAX;
                 let metric =
-                    measure.sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME));
+                    totals.sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME));
                 metric.values.insert(id);
                 if has_few_groups {
                     metric.savings.observe(series, id);
                 }
-                measure.add(
+                totals.add(
                     UsageDimension::Service("job"),
                     labels.get("job"),
                     items,
                     bytes,
                 );
-                measure.labels(labels.iter(), items);
+                totals.labels(labels.iter(), items);
             }
         }
         Payload::Loki(loki) => {
@@ -125,23 +128,25 @@ pub(super) fn measure(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
                     let metadata = metadata.map(|(name, value)| name.len() + value.len());
                     entry.line.len() + metadata.sum::<usize>()
                 });
-                let (items, bytes) = (stream.entries.len() as u64, size.sum::<usize>() as u64);
+                let items = stream.entries.len() as u64;
+                let bytes = size.sum::<usize>() as u64;
                 let labels = &stream.labels;
                 let (label, service) = labels.service().unwrap_or((SERVICE_NAME, ""));
-                measure.add(UsageDimension::Service(label), service, items, bytes);
-                measure.labels(labels.iter(), items);
+                totals.add(UsageDimension::Service(label), service, items, bytes);
+                totals.labels(labels.iter(), items);
             }
         }
         Payload::Pyroscope(profiles) => {
             for profile in profiles.profiles() {
                 let service = profile.labels.get("service_name").unwrap_or_default();
                 let bytes = profile.content.bytes().len() as u64;
-                measure.add(UsageDimension::Service("service_name"), service, 1, bytes);
+                totals.add(UsageDimension::Service("service_name"), service, 1, bytes);
             }
         }
     }
-    measure.tenant(batch.context.tenant.as_str());
-    measure.sums
+
+    totals.tenant(batch.context.tenant.as_str());
+    totals.sums
 }
 
 /// Adds a label to a series' hash. The result does not depend on the order of the labels.
@@ -244,6 +249,7 @@ impl BatchTotals {
                     }
                 };
             }
+
             self.attributes(UsageDimension::Resource, resource.attributes(), items);
             let bytes = resource.bytes().len() as u64;
             self.add(
@@ -299,8 +305,8 @@ mod tests {
     use crate::batch::{BatchContext, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload};
 
     /// Returns a lookup for a group's items, bytes and distinct values in a payload.
-    fn sums(payload: Payload) -> impl Fn(UsageDimension, &str) -> (f64, f64, usize) {
-        let sums = measure(&Batch {
+    fn totals_lookup(payload: Payload) -> impl Fn(UsageDimension, &str) -> (f64, f64, usize) {
+        let sums = measure_batch(&Batch {
             context: BatchContext::default(),
             payload,
         });
@@ -321,10 +327,11 @@ mod tests {
             "resource": { "attributes": [attribute("service.name", "shop"), attribute("pod", "a")] },
             "scopeSpans": [{ "spans": [span("/a"), span("/b"), span("/b")] }],
         }] });
-        let (text, signal) = (request.to_string(), protos::Signal::Traces);
+        let text = request.to_string();
+        let signal = protos::Signal::Traces;
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
-        let sum = sums(Payload::Otlp(OtlpPayload::plain(signal, 3, body.into())));
+        let sum = totals_lookup(Payload::Otlp(OtlpPayload::plain(signal, 3, body.into())));
         assert_eq!(sum(UsageDimension::Label, "route"), (3.0, 21.0, 2));
         assert_eq!(sum(UsageDimension::Resource, "pod"), (3.0, 4.0, 1));
         assert_eq!(
@@ -342,7 +349,7 @@ mod tests {
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body =
             protos::json::to_protobuf(protos::Signal::Metrics, text.as_bytes(), &budget).unwrap();
-        let sum = sums(Payload::Otlp(OtlpPayload::plain(
+        let sum = totals_lookup(Payload::Otlp(OtlpPayload::plain(
             protos::Signal::Metrics,
             3,
             body.into(),
@@ -367,7 +374,7 @@ mod tests {
             stream(&[("app", "shop"), ("pod", "b")], &["123"]),
             stream(&[("pod", "c")], &["1"]),
         ]);
-        let sum = sums(Payload::Loki(loki));
+        let sum = totals_lookup(Payload::Loki(loki));
         assert_eq!(sum(UsageDimension::Service("app"), "shop"), (3.0, 9.0, 0));
         assert_eq!(
             sum(UsageDimension::Service("service_name"), ""),

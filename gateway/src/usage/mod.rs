@@ -61,8 +61,9 @@ pub struct UsageSample {
 
 impl UsageSample {
     /// Samples the next batches that a destination receives, for at most one round.
-    pub async fn of(port: &ComponentPort) -> Self {
-        let (mut sample, mut tap) = (Self::default(), port.tap());
+    pub async fn collect_from(port: &ComponentPort) -> Self {
+        let mut sample = Self::default();
+        let mut tap = port.tap();
         // A timeout only means that the destination received few batches.
         let _ = timeout(ROUND, sample.fill(&mut tap)).await;
         sample.retain_largest_savings();
@@ -82,14 +83,16 @@ impl UsageSample {
     }
 
     async fn fill(&mut self, tap: &mut Tap) {
-        let (mut seen, mut bytes) = (0, 0.0);
+        let mut seen = 0;
+        let mut bytes = 0.0;
         while seen < BATCHES_MIN || (seen < BATCHES_MAX && bytes < BYTES) {
             match tap.recv().await {
                 Ok(batch) if batch.context.own => {}
                 Ok(batch) => {
                     seen += 1;
                     self.items[batch.signal() as usize] += batch.items();
-                    let measured = tokio::task::spawn_blocking(move || breakdown::measure(&batch));
+                    let measured =
+                        tokio::task::spawn_blocking(move || breakdown::measure_batch(&batch));
                     for (key, sum) in measured.await.unwrap_or_default() {
                         // The tenant entry covers the whole batch.
                         if key.kind == UsageDimension::Tenant {
@@ -108,16 +111,16 @@ impl UsageSample {
 impl UsageTracker {
     /// Scales a sample to everything that its destination received since the previous sample. Items
     /// of a signal that is missing from the sample carry over to the next round.
-    pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &UsageSample) {
+    pub fn reckon(&self, destination: &Arc<str>, received: Items, sample: &UsageSample) {
         let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
         let before = reckoned.entry(destination.clone()).or_default();
         let mut weights = [0.0; Signal::ALL.len()];
         for (signal, weight) in weights.iter_mut().enumerate() {
             // The counter resets when a component is replaced by one with the same ID.
-            let grown = taken[signal].saturating_sub(before[signal]);
-            if sample.items[signal] > 0 || taken[signal] < before[signal] {
+            let grown = received[signal].saturating_sub(before[signal]);
+            if sample.items[signal] > 0 || received[signal] < before[signal] {
                 *weight = grown as f64 / sample.items[signal].max(1) as f64;
-                before[signal] = taken[signal];
+                before[signal] = received[signal];
             }
         }
         drop(reckoned);
@@ -132,10 +135,10 @@ impl UsageTracker {
     }
 
     /// Drops the state of destinations that no longer exist.
-    pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
+    pub fn retain(&self, exists: impl Fn(&str) -> bool) {
         let reckoned = self.reckoned.lock();
         let mut reckoned = reckoned.unwrap_or_else(PoisonError::into_inner);
-        reckoned.retain(|id, _| is_there(id));
+        reckoned.retain(|id, _| exists(id));
     }
 
     /// Returns the totals for the last hour.
@@ -172,9 +175,9 @@ mod tests {
                 context: BatchContext::default(),
                 payload: Payload::Loki(LokiPayload::new(vec![stream])),
             };
-            let (taken, mut tap) = broadcast::channel(1024);
+            let (received, mut tap) = broadcast::channel(1024);
             for _ in 0..1000 {
-                assert!(taken.send(batch.clone()).is_ok());
+                assert!(received.send(batch.clone()).is_ok());
             }
             let mut sample = UsageSample::default();
             sample.fill(&mut tap).await;
@@ -184,7 +187,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sample_is_scaled_to_destination_total() {
-        let (usage, destination) = (UsageTracker::default(), Arc::from("loki.write.a"));
+        let usage = UsageTracker::default();
+        let destination = Arc::from("loki.write.a");
         let logs = Signal::Logs as usize;
         let key = |name: &str| UsageKey {
             signal: Signal::Logs,
@@ -192,10 +196,12 @@ mod tests {
             kind: UsageDimension::Service("app"),
             name: name.into(),
         };
-        let mut taken = Items::default();
-        taken[logs] = 900;
-        usage.reckon(&destination, taken, &UsageSample::default());
-        taken[logs] = 1000;
+
+        let mut received = Items::default();
+        received[logs] = 900;
+        usage.reckon(&destination, received, &UsageSample::default());
+
+        received[logs] = 1000;
         let mut sample = UsageSample::default();
         sample.items[logs] = 10;
         for (name, items) in [("shop", 9), ("bank", 1)] {
@@ -203,11 +209,13 @@ mod tests {
                 .sums
                 .insert(key(name), GroupTotals::new(items, items * 100));
         }
-        usage.reckon(&destination, taken, &sample);
+        usage.reckon(&destination, received, &sample);
+
         let totals = usage.totals();
         let items = |name| totals.sums[&key(name)].items;
         assert_eq!((items("shop"), items("bank")), (900.0, 100.0));
         assert_eq!(totals.sums[&key("bank")].bytes, 10_000.0);
+
         tokio::time::advance(Duration::from_secs(2 * 3600)).await;
         assert!(
             usage.totals().sums.is_empty(),

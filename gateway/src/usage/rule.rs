@@ -37,14 +37,16 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
     if name.is_empty() || (is_label && ESSENTIAL_LABELS.contains(&name)) {
         return None;
     }
+
     let relabel = |component, label: &str| SuggestedRule {
         component,
         text: format!(
             "rule {{\n\taction        = \"drop\"\n\tsource_labels = [{}]\n\tregex         = {}\n}}",
-            text(label),
-            text(&quote(name))
+            string_literal(label),
+            string_literal(&quote(name))
         ),
     };
+
     let filter = |condition: String| {
         let (block, argument) = match key.signal {
             Signal::Logs => ("logs", "log_record"),
@@ -54,11 +56,15 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
         };
         Some(SuggestedRule {
             component: "otelcol.processor.filter",
-            text: format!("{block} {{\n\t{argument} = [{}]\n}}", text(&condition)),
+            text: format!(
+                "{block} {{\n\t{argument} = [{}]\n}}",
+                string_literal(&condition)
+            ),
         })
     };
+
     let without = |item: &str| {
-        let statement = format!("delete_key({item}.attributes, {})", text(name));
+        let statement = format!("delete_key({item}.attributes, {})", string_literal(name));
         let (signal, merges) = match key.signal {
             Signal::Logs => ("log", None),
             Signal::Metrics => ("metric", Some(UNIQUENESS_WARNING)),
@@ -66,12 +72,13 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
             Signal::Profiles => return None,
         };
         let merges = merges.map_or(String::new(), |merges| format!("\t{merges}\n"));
-        let text = text(&statement);
+        let text = string_literal(&statement);
         Some(SuggestedRule {
             component: "otelcol.processor.transform",
             text: format!("statements {{\n{merges}\t{signal} = [{text}]\n}}"),
         })
     };
+
     match (key.form, key.kind) {
         (_, UsageDimension::Tenant) | (DataModel::Pyroscope, UsageDimension::Label) => None,
         (DataModel::Otlp, UsageDimension::Label) => without(match key.signal {
@@ -94,27 +101,32 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
         }
         (DataModel::Loki, UsageDimension::Label) => Some(SuggestedRule {
             component: "loki.process",
-            text: format!("stage.label_drop {{\n\tvalues = [{}]\n}}", text(name)),
+            text: format!(
+                "stage.label_drop {{\n\tvalues = [{}]\n}}",
+                string_literal(name)
+            ),
         }),
         (DataModel::Loki, UsageDimension::Service(label)) => Some(SuggestedRule {
             component: "loki.process",
             text: format!(
                 "stage.match {{\n\tselector = {}\n\taction   = \"drop\"\n}}",
-                text(&format!("{{{label}={}}}", text(name)))
+                string_literal(&format!("{{{label}={}}}", string_literal(name)))
             ),
         }),
         (DataModel::Otlp, UsageDimension::Service(attribute)) => filter(format!(
             "resource.attributes[{}] == {}",
-            text(attribute),
-            text(name)
+            string_literal(attribute),
+            string_literal(name)
         )),
-        (DataModel::Otlp, UsageDimension::Metric) => filter(format!("name == {}", text(name))),
+        (DataModel::Otlp, UsageDimension::Metric) => {
+            filter(format!("name == {}", string_literal(name)))
+        }
         (DataModel::Loki | DataModel::Pyroscope, UsageDimension::Metric) => None,
     }
 }
 
 /// Quotes a string in a way that is valid in both Alloy syntax and OTTL.
-pub(super) fn text(text: &str) -> String {
+pub(super) fn string_literal(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 

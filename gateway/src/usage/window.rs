@@ -71,12 +71,12 @@ impl UsageWindow {
         if self
             .parts
             .back()
-            .is_none_or(|(begun, _)| now - *begun >= BUCKET)
+            .is_none_or(|(start, _)| now - *start >= BUCKET)
         {
             self.parts.push_back((now, HashMap::new()));
         }
-        while let Some((begun, _)) = self.parts.front()
-            && (self.parts.len() > BUCKETS || now - *begun >= BUCKET * BUCKETS as u32)
+        while let Some((start, _)) = self.parts.front()
+            && (self.parts.len() > BUCKETS || now - *start >= BUCKET * BUCKETS as u32)
         {
             self.parts.pop_front();
         }
@@ -101,8 +101,8 @@ impl UsageWindow {
         let parts = self
             .parts
             .iter()
-            .filter(|(begun, _)| begun.elapsed().saturating_sub(BUCKET) < range);
-        let lasted = parts.clone().next().map(|(begun, _)| begun.elapsed());
+            .filter(|(start, _)| start.elapsed().saturating_sub(BUCKET) < range);
+        let lasted = parts.clone().next().map(|(start, _)| start.elapsed());
         let mut totals = UsageTotals {
             lasted: lasted.unwrap_or_default(),
             sums: HashMap::new(),

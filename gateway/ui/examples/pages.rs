@@ -17,14 +17,15 @@ use ui::{
 };
 
 fn main() -> io::Result<()> {
-    let folder = std::env::args()
+    let directory = std::env::args()
         .nth(1)
         .unwrap_or_else(|| "pages".to_owned());
-    let folder = Path::new(&folder);
-    fs::create_dir_all(folder.join("assets"))?;
+    let directory = Path::new(&directory);
+    fs::create_dir_all(directory.join("assets"))?;
     for asset in ui::assets() {
-        fs::write(folder.join("assets").join(asset.name), asset.text)?;
+        fs::write(directory.join("assets").join(asset.name), asset.text)?;
     }
+
     let frame = PageContext {
         prefix: String::new(),
         node: "gateway-1".into(),
@@ -32,29 +33,30 @@ fn main() -> io::Result<()> {
         now: SystemTime::now(),
     };
     let pages = [
-        ("index", overview(&frame).render(&frame)),
+        ("index", overview_page(&frame).render(&frame)),
         ("quiet", OverviewPage::default().render(&frame)),
-        ("graph", shop().render(&frame)),
-        ("many", many(500).render(&frame)),
-        ("component", component(&frame).render(&frame)),
-        ("queues", queues(&frame).render(&frame)),
-        ("live", live().render(&frame)),
-        ("missing", missing().render(&frame)),
-        ("trace", trace(&frame).render(&frame)),
-        ("cost", cost().render(&frame)),
+        ("graph", shop_pipeline().render(&frame)),
+        ("many", large_pipeline(500).render(&frame)),
+        ("component", component_page(&frame).render(&frame)),
+        ("queues", queues_page(&frame).render(&frame)),
+        ("live", live_page().render(&frame)),
+        ("missing", missing_page().render(&frame)),
+        ("trace", trace_page(&frame).render(&frame)),
+        ("cost", cost_page().render(&frame)),
         (
             "cluster",
-            ClusterPage::render(Some(&cluster(&frame)), &frame),
+            ClusterPage::render(Some(&cluster_page(&frame)), &frame),
         ),
     ];
+
     for (name, page) in pages {
-        fs::write(folder.join(format!("{name}.html")), page)?;
+        fs::write(directory.join(format!("{name}.html")), page)?;
     }
     Ok(())
 }
 
-fn cost() -> CostPage {
-    let spender = |name: &str, signal: &str, share: f64| CostEntry {
+fn cost_page() -> CostPage {
+    let entry = |name: &str, signal: &str, share: f64| CostEntry {
         name: name.into(),
         signal: signal.into(),
         items: (share * 4e6) as u64,
@@ -72,6 +74,7 @@ fn cost() -> CostPage {
         spenders,
         more: 12,
     };
+
     CostPage {
         selection: ui::PageSelection::default(),
         lasted: Duration::from_secs(3600),
@@ -79,14 +82,14 @@ fn cost() -> CostPage {
             part(
                 "Services",
                 vec![
-                    spender("checkout", "logs", 0.41),
-                    spender("cart", "traces", 0.22),
-                    spender("", "logs", 0.03),
+                    entry("checkout", "logs", 0.41),
+                    entry("cart", "traces", 0.22),
+                    entry("", "logs", 0.03),
                 ],
             ),
             part(
                 "Metrics",
-                vec![spender(
+                vec![entry(
                     "http_request_duration_seconds_bucket",
                     "metrics",
                     0.11,
@@ -97,7 +100,7 @@ fn cost() -> CostPage {
 }
 
 /// Generates a periodic series for the charts.
-fn wave(height: f64, phase: f64) -> TimeSeries {
+fn periodic_series(height: f64, phase: f64) -> TimeSeries {
     let value = |number: u32| {
         let at = f64::from(number);
         let noise = f64::from(number * 7919 % 97) / 97.0;
@@ -107,7 +110,7 @@ fn wave(height: f64, phase: f64) -> TimeSeries {
 }
 
 /// Generates a burst within the hour.
-fn outage(height: f64) -> TimeSeries {
+fn burst_series(height: f64) -> TimeSeries {
     let value = |number: u32| match number {
         200..330 => height * f64::from(number - 200) / 130.0,
         330..350 => height * f64::from(350 - number) / 20.0,
@@ -116,12 +119,12 @@ fn outage(height: f64) -> TimeSeries {
     TimeSeries((0..360).map(value).collect())
 }
 
-fn overview(frame: &PageContext) -> OverviewPage {
+fn overview_page(frame: &PageContext) -> OverviewPage {
     let flow = |signal: &str, height, queued| SignalFlow {
         signal: signal.into(),
-        received: wave(height, 0.0),
-        delivered: wave(height * 0.98, 0.1),
-        queued: outage(queued),
+        received: periodic_series(height, 0.0),
+        delivered: periodic_series(height * 0.98, 0.1),
+        queued: burst_series(queued),
         refused: TimeSeries(vec![0.0; 360]),
         lost: TimeSeries(vec![0.0; 360]),
     };
@@ -135,6 +138,7 @@ fn overview(frame: &PageContext) -> OverviewPage {
             dropped: Vec::new(),
             dead_lettered: vec![("invalid".into(), letters)],
         };
+
     OverviewPage { dead_letter_nodes: Vec::new(), selection: ui::PageSelection::default(),
         pipeline_problems: vec![HealthProblem {
             state: DisplayState::Waiting,
@@ -189,7 +193,7 @@ fn overview(frame: &PageContext) -> OverviewPage {
     }
 }
 
-fn node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> PipelineNode {
+fn pipeline_node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> PipelineNode {
     let (name, label) = id.rsplit_once('.').unwrap_or((id, ""));
     PipelineNode {
         id: id.into(),
@@ -203,47 +207,47 @@ fn node(id: &str, rate: Option<f64>, sends_to: &[&str]) -> PipelineNode {
     }
 }
 
-fn shop() -> PipelinePage {
+fn shop_pipeline() -> PipelinePage {
     let mut nodes = vec![
-        node(
+        pipeline_node(
             "discovery.kubernetes.pods",
             None,
             &["discovery.relabel.shop"],
         ),
-        node(
+        pipeline_node(
             "discovery.relabel.shop",
             None,
             &["prometheus.scrape.shop", "loki.source.kubernetes.shop"],
         ),
-        node(
+        pipeline_node(
             "prometheus.exporter.unix.host",
             None,
             &["prometheus.scrape.host"],
         ),
-        node(
+        pipeline_node(
             "prometheus.scrape.host",
             Some(310.0),
             &["prometheus.remote_write.mimir"],
         ),
-        node(
+        pipeline_node(
             "prometheus.scrape.shop",
             Some(18_400.0),
             &["prometheus.relabel.trim"],
         ),
-        node(
+        pipeline_node(
             "prometheus.relabel.trim",
             Some(18_400.0),
             &["prometheus.remote_write.mimir"],
         ),
-        node("prometheus.remote_write.mimir", Some(12_100.0), &[]),
-        node(
+        pipeline_node("prometheus.remote_write.mimir", Some(12_100.0), &[]),
+        pipeline_node(
             "loki.source.kubernetes.shop",
             Some(1200.0),
             &["loki.process.parse"],
         ),
-        node("loki.process.parse", Some(1200.0), &["loki.write.loki"]),
-        node("loki.write.loki", Some(1200.0), &[]),
-        node(
+        pipeline_node("loki.process.parse", Some(1200.0), &["loki.write.loki"]),
+        pipeline_node("loki.write.loki", Some(1200.0), &[]),
+        pipeline_node(
             "otelcol.receiver.otlp.apps",
             Some(6900.0),
             &[
@@ -251,15 +255,16 @@ fn shop() -> PipelinePage {
                 "otelcol.exporter.otlphttp.loki",
             ],
         ),
-        node(
+        pipeline_node(
             "otelcol.processor.tail_sampling.keep",
             Some(2700.0),
             &["otelcol.exporter.otlphttp.tempo"],
         ),
-        node("otelcol.exporter.otlphttp.tempo", Some(270.0), &[]),
-        node("otelcol.exporter.otlphttp.loki", Some(4200.0), &[]),
-        node("logging", None, &[]),
+        pipeline_node("otelcol.exporter.otlphttp.tempo", Some(270.0), &[]),
+        pipeline_node("otelcol.exporter.otlphttp.loki", Some(4200.0), &[]),
+        pipeline_node("logging", None, &[]),
     ];
+
     nodes[13].state = DisplayState::Waiting;
     nodes[13].message = "cannot connect to loki:3100".into();
     nodes[6].state = DisplayState::Bad;
@@ -271,7 +276,7 @@ fn shop() -> PipelinePage {
 }
 
 /// Generates components in pipelines of five.
-fn many(count: usize) -> PipelinePage {
+fn large_pipeline(count: usize) -> PipelinePage {
     let names = [
         "discovery.relabel",
         "prometheus.scrape",
@@ -281,8 +286,8 @@ fn many(count: usize) -> PipelinePage {
     ];
     let id = |number: usize| format!("{}.team_{}", names[number % 5], number / 5);
     let nodes = (0..count).map(|number| match number % 5 {
-        4 => node(&id(number), Some(1200.0), &[]),
-        _ => node(&id(number), Some(1200.0), &[&id(number + 1)]),
+        4 => pipeline_node(&id(number), Some(1200.0), &[]),
+        _ => pipeline_node(&id(number), Some(1200.0), &[&id(number + 1)]),
     });
     PipelinePage {
         nodes: nodes.collect(),
@@ -290,7 +295,7 @@ fn many(count: usize) -> PipelinePage {
     }
 }
 
-fn component(frame: &PageContext) -> ComponentDetails {
+fn component_page(frame: &PageContext) -> ComponentDetails {
     let text = |text: &str| DisplayValue::Text(text.into());
     let attribute = |name: &str, value| DisplayStatement::Attribute(name.into(), value);
     let neighbour = |id: &str, state| RelatedComponent {
@@ -330,6 +335,7 @@ fn component(frame: &PageContext) -> ComponentDetails {
             body,
         }
     };
+
     ComponentDetails {
         id: "prometheus.scrape.shop".into(),
         name: "prometheus.scrape".into(),
@@ -374,7 +380,7 @@ fn component(frame: &PageContext) -> ComponentDetails {
     }
 }
 
-fn queues(frame: &PageContext) -> QueuesPage {
+fn queues_page(frame: &PageContext) -> QueuesPage {
     let ago = |seconds| frame.now - Duration::from_secs(seconds);
     let queue = |destination: &str, signal: &str, tenant: &str, items: u64| QueueRow {
         destination: destination.into(),
@@ -387,10 +393,11 @@ fn queues(frame: &PageContext) -> QueuesPage {
         bytes_rate: items as f64 / 10.0,
         ..QueueRow::default()
     };
-    let mut away = queue("otelcol.exporter.otlphttp.loki", "logs", "shop", 1_204_000);
-    away.used = Some(0.41);
-    away.lasts = Some(Duration::from_secs(17_000));
-    away.setback = Some(RetryableFailure {
+
+    let mut failing = queue("otelcol.exporter.otlphttp.loki", "logs", "shop", 1_204_000);
+    failing.used = Some(0.41);
+    failing.lasts = Some(Duration::from_secs(17_000));
+    failing.setback = Some(RetryableFailure {
         message: "cannot connect to loki:3100: connection refused".into(),
         since: Some(ago(760)),
         again: frame.now + Duration::from_secs(12),
@@ -406,9 +413,10 @@ fn queues(frame: &PageContext) -> QueuesPage {
         words: words.into(),
         refused: ago(3000),
     };
+
     QueuesPage {
         queues: vec![
-            away,
+            failing,
             queue("otelcol.exporter.otlphttp.tempo", "traces", "shop", 0),
             queue("prometheus.remote_write.mimir", "metrics", "", 1820),
         ],
@@ -426,15 +434,15 @@ fn queues(frame: &PageContext) -> QueuesPage {
                 "span of 17 MiB exceeds the limit of 5 MiB",
             ),
         ],
-        kept: vec![("otelcol.exporter.otlphttp.tempo".into(), 12)],
+        dead_letter_items: vec![("otelcol.exporter.otlphttp.tempo".into(), 12)],
         ..QueuesPage::default()
     }
 }
 
-fn live() -> LivePage {
+fn live_page() -> LivePage {
     LivePage {
         is_allowed: true,
-        components: shop()
+        components: shop_pipeline()
             .nodes
             .into_iter()
             .filter(|node| node.rate.is_some())
@@ -444,7 +452,7 @@ fn live() -> LivePage {
     }
 }
 
-fn missing() -> MissingDataPage {
+fn missing_page() -> MissingDataPage {
     let labels = |address: &str, app: &str| {
         vec![
             ("__address__".into(), address.into()),
@@ -473,6 +481,7 @@ fn missing() -> MissingDataPage {
         },
         dropped,
     };
+
     MissingDataPage {
         losses: std::collections::BTreeMap::new(),
         unmatched: None,
@@ -489,7 +498,7 @@ fn missing() -> MissingDataPage {
             steps: vec![rule(1, "replace", false), rule(2, "keep", true)],
             output: None,
         }],
-        asked: Vec::<ScrapedTarget>::new(),
+        scraped: Vec::<ScrapedTarget>::new(),
         is_cut: false,
         trace: None,
     }
@@ -497,14 +506,14 @@ fn missing() -> MissingDataPage {
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-fn owned(frame: &PageContext) -> TraceOwner {
+fn trace_owner(frame: &PageContext) -> TraceOwner {
     TraceOwner {
         now: Some("gateway-2".into()),
         before: Some(("gateway-4".into(), frame.now - Duration::from_secs(400))),
     }
 }
 
-fn trace(frame: &PageContext) -> MissingDataPage {
+fn trace_page(frame: &PageContext) -> MissingDataPage {
     let finding = |node: &str, component: &str, state: DisplayState, text: &str| TraceFinding {
         node: node.into(),
         component: component.into(),
@@ -532,18 +541,19 @@ fn trace(frame: &PageContext) -> MissingDataPage {
             "did not sample it: no policy matched",
         ),
     ];
+
     MissingDataPage {
         query: TRACE.into(),
         trace: Some(TraceReport {
             findings,
-            owner: Some(owned(frame)),
+            owner: Some(trace_owner(frame)),
             silent: Vec::new(),
         }),
         ..MissingDataPage::default()
     }
 }
 
-fn cluster(frame: &PageContext) -> ClusterPage {
+fn cluster_page(frame: &PageContext) -> ClusterPage {
     let member = |number: u64| MemberRow {
         name: format!("gateway-{number}"),
         address: format!("10.0.1.{number}:12345"),
@@ -555,6 +565,7 @@ fn cluster(frame: &PageContext) -> ClusterPage {
         memory: 12,
         rate: 1_500_000,
     };
+
     ClusterPage {
         name: "prod".into(),
         members: (1..=3).map(member).collect(),
@@ -563,7 +574,7 @@ fn cluster(frame: &PageContext) -> ClusterPage {
         missing: vec![("gateway-4".into(), Some(48 << 20))],
         sought: OwnerQuery {
             query: TRACE.into(),
-            trace: Some(owned(frame)),
+            trace: Some(trace_owner(frame)),
             holders: vec![TenantDataNode {
                 node: "gateway-1".into(),
                 taken: 1_204_000,

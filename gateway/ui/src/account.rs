@@ -34,12 +34,12 @@ const WIDTH_MIN: f64 = 2.0;
 impl DestinationAccount {
     /// Returns the number of dropped items.
     pub fn lost(&self) -> u64 {
-        sum(&self.dropped)
+        sum_items(&self.dropped)
     }
 
     /// Returns the number of items that were ever dead-lettered.
     pub fn refused(&self) -> u64 {
-        sum(&self.dead_lettered)
+        sum_items(&self.dead_lettered)
     }
 
     /// Whether the outcomes add up to the accepted items.
@@ -60,6 +60,7 @@ impl DestinationAccount {
             0 => (name, 0.0),
             _ => (name, (items as f64 / all * WIDTH).max(WIDTH_MIN)),
         });
+
         let over = widths.iter().map(|(_, width)| width).sum::<f64>() - WIDTH;
         let largest = widths
             .iter_mut()
@@ -67,6 +68,7 @@ impl DestinationAccount {
         if let Some((_, width)) = largest.filter(|_| over > 0.0) {
             *width -= over;
         }
+
         let mut left = 0.0;
         html! {
             svg.bar viewBox={ "0 0 " (WIDTH) " 8" } preserveAspectRatio="none" aria-hidden="true" {
@@ -81,7 +83,7 @@ impl DestinationAccount {
     }
 }
 
-fn sum(items: &[(String, u64)]) -> u64 {
+fn sum_items(items: &[(String, u64)]) -> u64 {
     items.iter().map(|(_, items)| items).sum()
 }
 
@@ -103,14 +105,14 @@ pub(crate) fn table(frame: &PageContext, accounts: &[DestinationAccount]) -> Mar
                     }
                 }
                 tbody {
-                    @for account in accounts { (row(frame, account)) }
+                    @for account in accounts { (render_row(frame, account)) }
                 }
             }
         }
     }
 }
 
-fn row(frame: &PageContext, account: &DestinationAccount) -> Markup {
+fn render_row(frame: &PageContext, account: &DestinationAccount) -> Markup {
     let id = account.destination.split('#').next().unwrap_or_default();
     let number = |items: u64, class: &str| {
         html! { td.number.(class).zero[items == 0] title=(units::whole(items)) { (units::short(items as f64)) } }
@@ -119,7 +121,8 @@ fn row(frame: &PageContext, account: &DestinationAccount) -> Markup {
         let named = items
             .iter()
             .map(|(reason, items)| format!("{reason}: {}", units::whole(*items)));
-        let (all, named) = (sum(items), named.collect::<Vec<_>>().join("\n"));
+        let all = sum_items(items);
+        let named = named.collect::<Vec<_>>().join("\n");
         html! { td.number.(class).zero[all == 0] title=(named) { (units::short(all as f64)) } }
     };
     html! {

@@ -30,7 +30,7 @@ pub(crate) struct ChartRange {
 
 impl ChartRange {
     /// Returns the shortest time range that covers this many values.
-    pub(crate) fn of(values: usize, interval: Duration) -> Self {
+    pub(crate) fn covering(values: usize, interval: Duration) -> Self {
         let interval = interval.as_secs().max(1);
         let known = values as u64 * interval;
         let seconds = SPANS.into_iter().find(|span| known <= *span);
@@ -91,23 +91,23 @@ impl TimeSeries {
     }
 
     /// Renders the chart with a y axis from 0 to `top`.
-    pub(crate) fn draw(&self, span: ChartRange, top: f64, what: &str) -> Markup {
+    pub(crate) fn draw(&self, span: ChartRange, top: f64, description: &str) -> Markup {
         let points = self.points(span);
         let highest = points.iter().copied().fold(0.0, f64::max);
         let step = WIDTH / (span.points - 1) as f64;
         let first = WIDTH - step * points.len().saturating_sub(1) as f64;
+
         let mut line = String::new();
         for (number, value) in points.iter().enumerate() {
-            let (x, share) = (
-                first + step * number as f64,
-                value / top.max(f64::MIN_POSITIVE),
-            );
+            let x = first + step * number as f64;
+            let share = value / top.max(f64::MIN_POSITIVE);
             let y = HEIGHT - 1.0 - share * (HEIGHT - 3.0);
             let letter = if number == 0 { 'M' } else { ' ' };
             let _ = write!(line, "{letter}{} {}", tenths(x), tenths(y));
         }
+
         let area = format!("{line}V{HEIGHT}H{}z", tenths(first));
-        let label = format!("{what}, maximum {}", units::short(highest));
+        let label = format!("{description}, maximum {}", units::short(highest));
         html! {
             span.axis aria-hidden="true" { (units::short(top)) }
             svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
@@ -148,7 +148,7 @@ mod tests {
     fn time_range_covers_available_values() {
         for (values, seconds, points) in [(0, 60, 6), (30, 300, 30), (31, 900, 45), (999, 3600, 60)]
         {
-            let span = ChartRange::of(values, INTERVAL);
+            let span = ChartRange::covering(values, INTERVAL);
             assert_eq!((span.seconds, span.points), (seconds, points), "{values}");
         }
     }
@@ -177,7 +177,7 @@ mod tests {
         let mut values = vec![1.0; 360];
         values[100] = 90.0;
         let history = TimeSeries(values);
-        let span = ChartRange::of(360, INTERVAL);
+        let span = ChartRange::covering(360, INTERVAL);
         assert_eq!(history.top(span), 90.0);
         assert_eq!(history.points(span).len(), 60);
         let drawn = history.draw(span, 90.0, "lines").into_string();

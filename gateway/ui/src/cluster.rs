@@ -95,14 +95,16 @@ impl ClusterPage {
                 format!("{active} nodes are active, and {many} are missing."),
             ),
         };
+
         let total =
             |part: fn(&MemberRow) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
             p { @if self.missing.is_empty() { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
-            @for said in self.faults.iter().chain(&self.remarks) { p { (said) } }
+            @for notice in self.faults.iter().chain(&self.remarks) { p { (notice) } }
             @for (name, backlog) in &self.missing { p { "Unreachable: " (name) ". " (Self::backlog_warning(*backlog)) } }
         };
+
         html! {
             (verdict(state, &sentence, &more))
             h2 { "Members" }

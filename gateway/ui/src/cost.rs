@@ -187,6 +187,7 @@ mod tests {
             parts: vec![part],
             ..CostPage::default()
         };
+
         let page = cost.render(&frame());
         for expected in [
             "&lt;b&gt;shop",

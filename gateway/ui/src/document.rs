@@ -14,7 +14,7 @@ impl PageContext {
             h1 { (name(component)) }
             p.note { (inline_code(&format!("`corten docs {component}` prints the same text."))) }
             @for (index, part) in text.split("```").enumerate() {
-                @if index % 2 == 0 { (prose(part)) }
+                @if index % 2 == 0 { (render_prose(part)) }
                 @else { pre.code { (part.split_once('\n').map_or(part, |(_language, code)| code)) } }
             }
         };
@@ -34,7 +34,7 @@ impl PageContext {
 }
 
 /// Renders headings and paragraphs, without the title.
-fn prose(text: &str) -> Markup {
+fn render_prose(text: &str) -> Markup {
     let blocks = text.split("\n\n").map(str::trim);
     html! {
         @for block in blocks.filter(|block| !block.is_empty() && !block.starts_with("# ")) {

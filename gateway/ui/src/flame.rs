@@ -35,20 +35,21 @@ pub(crate) fn draw(profile: &ProfileView) -> Markup {
     let mut boxes = Vec::new();
     let mut left = 0.0;
     for call in &whole.calls {
-        place(call, whole.value, left, 0, &mut boxes);
+        lay_out_frames(call, whole.value, left, 0, &mut boxes);
         left += width(call, whole.value);
     }
+
     let depth = boxes.iter().map(|found| found.depth + 1).max();
     let height = depth.unwrap_or_default() * HEIGHT;
     html! {
         div.item {
             p {
                 @if profile.kind.is_empty() { "Profile, " (units::bytes(profile.size)) }
-                @else { b { (profile.kind) } ", " (amount(whole.value, &profile.unit)) ", " (units::bytes(profile.size)) }
+                @else { b { (profile.kind) } ", " (format_amount(whole.value, &profile.unit)) ", " (units::bytes(profile.size)) }
             }
             (labels(&profile.labels))
             @if height > 0 {
-                p.note { "Highest self value: " (most(whole)) }
+                p.note { "Highest self value: " (top_functions(whole)) }
                 div.scroll {
                     svg.flame viewBox={ "0 0 " (WIDTH) " " (height) } role="img" aria-label="Flame graph" {
                         @for found in &boxes { (found.draw(&profile.unit, whole.value)) }
@@ -71,7 +72,7 @@ fn width(call: &CallNode, whole: u64) -> f64 {
     call.value as f64 / whole.max(1) as f64 * WIDTH
 }
 
-fn place<'a>(
+fn lay_out_frames<'a>(
     call: &'a CallNode,
     whole: u64,
     left: f64,
@@ -90,14 +91,14 @@ fn place<'a>(
     });
     let mut left = left;
     for inner in &call.calls {
-        place(inner, whole, left, depth + 1, boxes);
+        lay_out_frames(inner, whole, left, depth + 1, boxes);
         left += self::width(inner, whole);
     }
 }
 
 impl PlacedFrame<'_> {
     fn draw(&self, unit: &str, whole: u64) -> Markup {
-        let name = named(&self.call.name);
+        let name = display_name(&self.call.name);
         // The package path is the least informative part.
         let short = name.rsplit('/').next().unwrap_or(name);
         let room = ((self.width - 6.0) / LETTER).max(0.0) as usize;
@@ -106,12 +107,13 @@ impl PlacedFrame<'_> {
             .chars()
             .take(room - usize::from(is_cut && room > 0))
             .collect();
-        let (top, value) = (self.depth * HEIGHT, self.call.value);
+        let top = self.depth * HEIGHT;
+        let value = self.call.value;
         let share = value as f64 / whole.max(1) as f64 * 100.0;
         let colour = name.bytes().map(usize::from).sum::<usize>() % COLOURS;
         html! {
             g.{ "f" (colour) } {
-                title { (name) ", " (amount(value, unit)) ", " (format!("{share:.1} %")) }
+                title { (name) ", " (format_amount(value, unit)) ", " (format!("{share:.1} %")) }
                 rect x=(tenths(self.left)) y=(top) width=(tenths(self.width)) height=(HEIGHT - 1) {}
                 @if room > 2 {
                     text x=(tenths(self.left + 3.0)) y=(top + HEIGHT - 5) { (shown) @if is_cut { "…" } }
@@ -121,7 +123,7 @@ impl PlacedFrame<'_> {
     }
 }
 
-fn named(name: &str) -> &str {
+fn display_name(name: &str) -> &str {
     match name {
         "" => "(unnamed)",
         name => name,
@@ -129,11 +131,12 @@ fn named(name: &str) -> &str {
 }
 
 /// Lists the functions with the highest self values.
-fn most(whole: &CallNode) -> String {
-    let (mut own, mut open) = (HashMap::<&str, u64>::new(), vec![whole]);
+fn top_functions(whole: &CallNode) -> String {
+    let mut own = HashMap::<&str, u64>::new();
+    let mut open = vec![whole];
     while let Some(call) = open.pop() {
         let inside = call.calls.iter().map(|call| call.value).sum::<u64>();
-        *own.entry(named(&call.name)).or_default() += call.value.saturating_sub(inside);
+        *own.entry(display_name(&call.name)).or_default() += call.value.saturating_sub(inside);
         open.extend(&call.calls);
     }
     let mut own: Vec<(&str, u64)> = own.into_iter().filter(|(_, value)| *value > 0).collect();
@@ -144,7 +147,7 @@ fn most(whole: &CallNode) -> String {
     named.collect::<Vec<_>>().join(", ")
 }
 
-fn amount(value: u64, unit: &str) -> String {
+fn format_amount(value: u64, unit: &str) -> String {
     match unit {
         "nanoseconds" => units::brief(value),
         "bytes" => units::bytes(value),

@@ -146,7 +146,8 @@ impl PageContext {
 
     /// Renders the time since `then`, with the absolute time as a tooltip.
     pub(crate) fn ago(&self, then: SystemTime) -> Markup {
-        let (since, moment) = (units::since(self.now, then), units::moment(then));
+        let since = units::since(self.now, then);
+        let moment = units::moment(then);
         html! { time title=(moment) { (units::duration(since)) } }
     }
 

@@ -37,8 +37,8 @@ struct ColumnSlot {
 
 /// Lays out a graph with this many nodes and these edges.
 pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
-    let columns = columns(nodes, edges);
-    let mut places: Vec<ColumnSlot> = columns
+    let columns = assign_columns(nodes, edges);
+    let mut slots: Vec<ColumnSlot> = columns
         .iter()
         .map(|column| ColumnSlot {
             column: *column,
@@ -46,42 +46,46 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
             y: 0.0,
         })
         .collect();
+
     let mut links = Vec::new();
-    let ways: Vec<Vec<usize>> = edges
+    let routes: Vec<Vec<usize>> = edges
         .iter()
         .map(|(from, to)| {
-            let mut way = vec![*from];
+            let mut route = vec![*from];
             for column in columns[*from] + 1..columns[*to] {
-                way.push(places.len());
-                places.push(ColumnSlot {
+                route.push(slots.len());
+                slots.push(ColumnSlot {
                     column,
                     height: PASSING,
                     y: 0.0,
                 });
             }
-            way.push(*to);
-            links.extend(way.windows(2).map(|pair| (pair[0], pair[1])));
-            way
+            route.push(*to);
+            links.extend(route.windows(2).map(|pair| (pair[0], pair[1])));
+            route
         })
         .collect();
-    let neighbours = Neighbours::new(places.len(), &links);
+
+    let neighbours = Neighbours::new(slots.len(), &links);
     let mut height = 0.0;
     for group in neighbours.groups() {
-        height = arrange(&mut places, &neighbours, &group, height) + GAP;
+        height = arrange_group(&mut slots, &neighbours, &group, height) + GAP;
     }
+
     let x = |column: usize| column as f64 * (WIDTH + COLUMN_GAP);
-    let through = |way: &Vec<usize>| {
-        let last = way.len() - 1;
-        let point = |(number, place): (usize, &usize)| {
-            let ColumnSlot { column, y, .. } = places[*place];
+    let through = |route: &Vec<usize>| {
+        let last = route.len() - 1;
+        let point = |(number, slot): (usize, &usize)| {
+            let ColumnSlot { column, y, .. } = slots[*slot];
             match number {
                 0 => vec![(x(column) + WIDTH, y)],
                 _ if number == last => vec![(x(column), y)],
                 _ => vec![(x(column), y), (x(column) + WIDTH, y)],
             }
         };
-        way.iter().enumerate().flat_map(point).collect()
+        route.iter().enumerate().flat_map(point).collect()
     };
+
     let last = columns
         .iter()
         .max()
@@ -89,17 +93,17 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     GraphLayout {
         width: last,
         height: (height - GAP).max(0.0),
-        nodes: places[..nodes]
+        nodes: slots[..nodes]
             .iter()
-            .map(|place| (x(place.column), place.y - HEIGHT / 2.0))
+            .map(|slot| (x(slot.column), slot.y - HEIGHT / 2.0))
             .collect(),
-        edges: ways.iter().map(through).collect(),
+        edges: routes.iter().map(through).collect(),
     }
 }
 
 /// Assigns each node a column after all its predecessors, and moves sources next to their
 /// consumers. Edges that close a cycle are ignored.
-fn columns(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
+fn assign_columns(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let mut columns = vec![0; nodes];
     // The longest path in an acyclic graph has fewer edges than the graph has nodes.
     for _ in 0..nodes {
@@ -130,8 +134,9 @@ struct Neighbours {
 }
 
 impl Neighbours {
-    fn new(places: usize, links: &[(usize, usize)]) -> Self {
-        let (mut left, mut right) = (vec![Vec::new(); places], vec![Vec::new(); places]);
+    fn new(slots: usize, links: &[(usize, usize)]) -> Self {
+        let mut left = vec![Vec::new(); slots];
+        let mut right = vec![Vec::new(); slots];
         for (from, to) in links {
             right[*from].push(*to);
             left[*to].push(*from);
@@ -144,11 +149,12 @@ impl Neighbours {
         let mut seen = vec![false; self.left.len()];
         let mut groups = Vec::new();
         for start in 0..seen.len() {
-            let (mut group, mut open) = (Vec::new(), vec![start]);
-            while let Some(place) = open.pop() {
-                if !std::mem::replace(&mut seen[place], true) {
-                    group.push(place);
-                    open.extend(self.left[place].iter().chain(&self.right[place]));
+            let mut group = Vec::new();
+            let mut open = vec![start];
+            while let Some(slot) = open.pop() {
+                if !std::mem::replace(&mut seen[slot], true) {
+                    group.push(slot);
+                    open.extend(self.left[slot].iter().chain(&self.right[slot]));
                 }
             }
             if !group.is_empty() {
@@ -162,70 +168,78 @@ impl Neighbours {
 }
 
 /// Positions a subgraph's slots vertically, starting at `top`. Returns its bottom edge.
-fn arrange(places: &mut [ColumnSlot], neighbours: &Neighbours, group: &[usize], top: f64) -> f64 {
+fn arrange_group(
+    slots: &mut [ColumnSlot],
+    neighbours: &Neighbours,
+    group: &[usize],
+    top: f64,
+) -> f64 {
     let last = group
         .iter()
-        .map(|place| places[*place].column)
+        .map(|slot| slots[*slot].column)
         .max()
         .unwrap_or_default();
     let mut columns = vec![Vec::new(); last + 1];
-    for place in group {
-        columns[places[*place].column].push(*place);
+    for slot in group {
+        columns[slots[*slot].column].push(*slot);
     }
     for column in &columns {
-        spread(places, column, None);
+        spread_column(slots, column, None);
     }
+
     for sweep in 0..SWEEPS {
         let (side, numbers): (_, Vec<usize>) = match sweep % 2 {
             0 => (&neighbours.left, (0..=last).collect()),
             _ => (&neighbours.right, (0..=last).rev().collect()),
         };
         for number in numbers {
-            let wished = |place: usize| {
-                let around = &side[place];
-                let sum: f64 = around.iter().map(|other| places[*other].y).sum();
+            let target_y = |slot: usize| {
+                let around = &side[slot];
+                let sum: f64 = around.iter().map(|other| slots[*other].y).sum();
                 match around.len() {
-                    0 => places[place].y,
+                    0 => slots[slot].y,
                     many => sum / many as f64,
                 }
             };
-            let mut wishes: Vec<(usize, f64)> = columns[number]
+            let mut targets: Vec<(usize, f64)> = columns[number]
                 .iter()
-                .map(|place| (*place, wished(*place)))
+                .map(|slot| (*slot, target_y(*slot)))
                 .collect();
-            wishes.sort_by(|one, other| one.1.total_cmp(&other.1));
-            columns[number] = wishes.iter().map(|(place, _)| *place).collect();
-            let wishes: Vec<f64> = wishes.into_iter().map(|(_, wish)| wish).collect();
-            spread(places, &columns[number], Some(&wishes));
+            targets.sort_by(|one, other| one.1.total_cmp(&other.1));
+            columns[number] = targets.iter().map(|(slot, _)| *slot).collect();
+            let targets: Vec<f64> = targets.into_iter().map(|(_, target)| target).collect();
+            spread_column(slots, &columns[number], Some(&targets));
         }
     }
-    let upper = |place: &usize| places[*place].y - places[*place].height / 2.0;
+
+    let upper = |slot: &usize| slots[*slot].y - slots[*slot].height / 2.0;
     let shift = top - group.iter().map(upper).fold(f64::INFINITY, f64::min);
     let mut end = top;
-    for place in group {
-        let place = &mut places[*place];
-        place.y += shift;
-        end = f64::max(end, place.y + place.height / 2.0);
+    for slot in group {
+        let slot = &mut slots[*slot];
+        slot.y += shift;
+        end = f64::max(end, slot.y + slot.height / 2.0);
     }
     end
 }
 
 /// Places a column's slots as close to their preferred positions as their order and heights allow.
 /// This is a least-squares fit by the pool-adjacent-violators algorithm.
-fn spread(places: &mut [ColumnSlot], column: &[usize], wishes: Option<&[f64]>) {
+fn spread_column(slots: &mut [ColumnSlot], column: &[usize], targets: Option<&[f64]>) {
     let mut offset = 0.0;
     let mut offsets = Vec::with_capacity(column.len());
-    for (number, place) in column.iter().enumerate() {
+    for (number, slot) in column.iter().enumerate() {
         if let Some(before) = number.checked_sub(1) {
-            offset += (places[column[before]].height + places[*place].height) / 2.0 + GAP;
+            offset += (slots[column[before]].height + slots[*slot].height) / 2.0 + GAP;
         }
         offsets.push(offset);
     }
+
     // Runs of adjacent slots, each with the sum of its preferred positions and its length.
     let mut blocks: Vec<(f64, usize)> = Vec::new();
     for (number, offset) in offsets.iter().enumerate() {
-        let wish = wishes.map_or(0.0, |wishes| wishes[number] - offset);
-        blocks.push((wish, 1));
+        let target = targets.map_or(0.0, |targets| targets[number] - offset);
+        blocks.push((target, 1));
         while let [.., before, last] = blocks.as_slice()
             && before.0 / before.1 as f64 > last.0 / last.1 as f64
         {
@@ -234,11 +248,12 @@ fn spread(places: &mut [ColumnSlot], column: &[usize], wishes: Option<&[f64]>) {
             blocks.push(joined);
         }
     }
+
     let starts = blocks
         .iter()
         .flat_map(|(sum, many)| std::iter::repeat_n(sum / *many as f64, *many));
-    for ((place, offset), start) in column.iter().zip(&offsets).zip(starts) {
-        places[*place].y = start + offset;
+    for ((slot, offset), start) in column.iter().zip(&offsets).zip(starts) {
+        slots[*slot].y = start + offset;
     }
 }
 
@@ -261,12 +276,15 @@ mod tests {
             layout.nodes[4].0, layout.nodes[2].0,
             "a source is next to its consumer"
         );
+
         for one in 0..6 {
             for other in 0..one {
-                let ((x, y), (u, v)) = (layout.nodes[one], layout.nodes[other]);
+                let (x, y) = layout.nodes[one];
+                let (u, v) = layout.nodes[other];
                 assert!(x != u || (y - v).abs() >= HEIGHT, "{one} covers {other}");
             }
         }
+
         let passing = &layout.edges[3];
         assert_eq!(
             passing.len(),

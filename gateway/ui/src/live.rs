@@ -52,24 +52,24 @@ impl LivePage {
                 h1 { "Live: " a href=(frame.component(&self.component)) { (self.component) } }
             }
             @match (&self.targets, self.is_allowed, self.component.as_str()) {
-                (Some(targets), _, _) => (offered(targets, &self.search)),
+                (Some(targets), _, _) => (render_targets(targets, &self.search)),
                 (None, false, _) => {
-                    (forbidden())
-                    @if self.component.is_empty() { (choice(frame, "Targets", &self.discoveries)) }
+                    (render_disabled())
+                    @if self.component.is_empty() { (render_choices(frame, "Targets", &self.discoveries)) }
                 }
                 (None, true, "") => {
                     @if self.components.is_empty() { (nothing("No component handles data.")) }
-                    (choice(frame, "Data", &self.components))
-                    (choice(frame, "Targets", &self.discoveries))
+                    (render_choices(frame, "Data", &self.components))
+                    (render_choices(frame, "Targets", &self.discoveries))
                 }
-                (None, true, component) => (watch(frame, component)),
+                (None, true, component) => (render_stream(frame, component)),
             }
         };
         frame.page(NavigationTab::Live, "Live", &content)
     }
 }
 
-fn choice(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
+fn render_choices(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
     html! {
         @if !ids.is_empty() {
             h2 { (title) }
@@ -80,16 +80,16 @@ fn choice(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
 
 /// Renders the targets that match all search terms. The server filters them, because the browser
 /// only has those that are shown.
-fn offered(targets: &[Labels], search: &str) -> Markup {
-    let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-    let is_meant = |target: &&Labels| {
+fn render_targets(targets: &[Labels], search: &str) -> Markup {
+    let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
+    let is_match = |target: &&Labels| {
         let labels = target
             .iter()
             .map(|(name, value)| format!("{name}={value} "));
         let text = labels.collect::<String>().to_lowercase();
-        words.iter().all(|word| text.contains(word))
+        terms.iter().all(|word| text.contains(word))
     };
-    let targets: Vec<&Labels> = targets.iter().filter(is_meant).collect();
+    let targets: Vec<&Labels> = targets.iter().filter(is_match).collect();
     html! {
         form.search.wide role="search" { input type="search" name="q" value=(search) data-filter="#targets" placeholder="Text or label=value" aria-label="Filter targets"; button { "Search" } }
         div #targets data-fresh="" {
@@ -104,7 +104,7 @@ fn offered(targets: &[Labels], search: &str) -> Markup {
     }
 }
 
-fn forbidden() -> Markup {
+fn render_disabled() -> Markup {
     html! {
         p.nothing {
             "Telemetry can be sensitive, so live debugging is disabled by default. To enable \
@@ -114,7 +114,7 @@ fn forbidden() -> Markup {
     }
 }
 
-fn watch(frame: &PageContext, component: &str) -> Markup {
+fn render_stream(frame: &PageContext, component: &str) -> Markup {
     let stream = frame.stream(component);
     html! {
         form.search #watch data-stream=(frame.watch(component)) {

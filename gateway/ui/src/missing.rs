@@ -27,7 +27,7 @@ pub struct MissingDataPage {
     /// The matching label sets with the effect of their relabel rules.
     pub relabelled: Vec<RelabelExplanation>,
     /// The matching targets that are scraped or read.
-    pub asked: Vec<ScrapedTarget>,
+    pub scraped: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
     pub recent: Vec<RecentData>,
     /// A matching file pattern without files, and the ID of its component.
@@ -125,10 +125,10 @@ impl MissingDataPage {
             } @else if let Some(trace) = &self.trace {
                 (trace.draw(frame))
             } @else {
-                (self.answer())
+                (self.render_summary())
                 (self.found(frame))
                 (self.relabelled(frame))
-                (self.asked(frame))
+                (self.render_scraped(frame))
                 (self.recent())
                 (self.loss_list(frame))
                 @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
@@ -147,36 +147,46 @@ impl MissingDataPage {
                 format!("No file matches {pattern} in {component}."),
             );
         }
-        let dropped = self.relabelled.iter().find(|way| way.output.is_none());
-        let rule = |way: &RelabelExplanation| way.steps.last().map_or(0, |step| step.number);
-        let down = self
-            .asked
+
+        let dropped = self
+            .relabelled
             .iter()
-            .find(|asked| asked.state == DisplayState::Bad);
-        match (down, self.asked.first(), dropped) {
+            .find(|explanation| explanation.output.is_none());
+        let rule = |explanation: &RelabelExplanation| {
+            explanation.steps.last().map_or(0, |step| step.number)
+        };
+        let down = self
+            .scraped
+            .iter()
+            .find(|target| target.state == DisplayState::Bad);
+        match (down, self.scraped.first(), dropped) {
             (Some(down), _, _) => (
                 DisplayState::Bad,
                 format!("The scrape is failing: {}", down.error),
             ),
-            (_, Some(asked), _) if asked.state == DisplayState::Good => {
+            (_, Some(target), _) if target.state == DisplayState::Good => {
                 let text = "The target is healthy. If its data is missing, check its destination's \
                      queue.";
                 (DisplayState::Good, text.to_owned())
             }
-            (_, Some(asked), _) if !asked.node.is_empty() => (
+            (_, Some(target), _) if !target.node.is_empty() => (
                 DisplayState::Unknown,
                 format!(
                     "The target is scraped by the cluster member {}. Search on that node.",
-                    asked.node
+                    target.node
                 ),
             ),
             (_, Some(_), _) => (
                 DisplayState::Unknown,
                 "The target has not been scraped yet.".to_owned(),
             ),
-            (_, _, Some(way)) => (
+            (_, _, Some(explanation)) => (
                 DisplayState::Bad,
-                format!("Rule {} of {} drops it.", rule(way), way.component),
+                format!(
+                    "Rule {} of {} drops it.",
+                    rule(explanation),
+                    explanation.component
+                ),
             ),
             _ if !self.recent.is_empty() => {
                 let text = "Matching data reaches a destination. If it is missing there, check the destination's queue.";
@@ -193,11 +203,11 @@ impl MissingDataPage {
         }
     }
 
-    fn answer(&self) -> Markup {
+    fn render_summary(&self) -> Markup {
         let (state, sentence) = self.sentence();
         let more = html! {
             p { (self.looked) @if self.looked == 1 { " component was" } @else { " components were" } " searched." }
-            @if self.found.is_empty() && self.relabelled.is_empty() && self.asked.is_empty() && self.recent.is_empty() {
+            @if self.found.is_empty() && self.relabelled.is_empty() && self.scraped.is_empty() && self.recent.is_empty() {
                 p { "For a target or file, check the discovery component's settings and \
                      permissions. Metrics and services are found only in sampled batches, so \
                      data with a low volume can be missed; use the Live page to be sure." }
@@ -267,20 +277,20 @@ impl MissingDataPage {
         }
     }
 
-    fn asked(&self, frame: &PageContext) -> Markup {
+    fn render_scraped(&self, frame: &PageContext) -> Markup {
         html! {
-            @if !self.asked.is_empty() {
+            @if !self.scraped.is_empty() {
                 h2 { "Scrape" }
                 ul.ways {
-                    @for asked in &self.asked {
+                    @for target in &self.scraped {
                         li {
-                            (asked.state.mark()) " "
-                            a.id href=(frame.component(&asked.component)) { (name(&asked.component)) }
-                            @if asked.address.starts_with('/') { " reads " } @else { " scrapes " } b { (asked.address) }
-                            @if !asked.node.is_empty() { " on node " b { (asked.node) } }
-                            @if !asked.last.is_empty() { ", last at " (moment(&asked.last)) }
-                            @if !asked.error.is_empty() { p.error { (asked.error) } }
-                            div { (labels(&asked.labels)) }
+                            (target.state.mark()) " "
+                            a.id href=(frame.component(&target.component)) { (name(&target.component)) }
+                            @if target.address.starts_with('/') { " reads " } @else { " scrapes " } b { (target.address) }
+                            @if !target.node.is_empty() { " on node " b { (target.node) } }
+                            @if !target.last.is_empty() { ", last at " (moment(&target.last)) }
+                            @if !target.error.is_empty() { p.error { (target.error) } }
+                            div { (labels(&target.labels)) }
                         }
                     }
                 }
@@ -302,6 +312,7 @@ impl RelabelExplanation {
                 _ => None,
             })
         };
+
         let verb = match text(argument("action")?)? {
             "keep" => "does not match",
             "drop" => "matches",
@@ -310,6 +321,7 @@ impl RelabelExplanation {
         let DisplayValue::Array(sources) = argument("source_labels")? else {
             return None;
         };
+
         let mut labels: BTreeMap<&str, &str> = self
             .labels
             .iter()
@@ -318,6 +330,7 @@ impl RelabelExplanation {
         for (name, value) in earlier.iter().flat_map(|step| &step.changed) {
             labels.insert(name, value.as_deref().unwrap_or_default());
         }
+
         let values: Vec<_> = sources
             .iter()
             .filter_map(text)
@@ -371,18 +384,21 @@ mod tests {
             ..MissingDataPage::default()
         };
         assert!(missing.sentence().1.contains("No matching target"));
+
         missing.recent.push(RecentData {
             label: ("job".into(), "shop".into()),
             signal: "logs".into(),
             items: 2,
         });
         assert_eq!(missing.sentence().0, DisplayState::Good);
+
         missing.recent.clear();
         missing.found.push(DiscoveredTarget {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),
         });
         assert!(missing.sentence().1.contains("no component scrapes it"));
+
         let step = RelabelStep {
             number: 2,
             rule: Vec::new(),
@@ -399,7 +415,8 @@ mod tests {
             missing.sentence().1,
             "Rule 2 of discovery.relabel.b drops it."
         );
-        missing.asked.push(ScrapedTarget {
+
+        missing.scraped.push(ScrapedTarget {
             component: "prometheus.scrape.c".into(),
             address: "http://shop:1".into(),
             labels: Vec::new(),

@@ -149,6 +149,7 @@ impl OverviewPage {
             .filter(|problem| problem.state == DisplayState::Waiting);
         let failing: std::collections::BTreeSet<_> =
             waiting.map(|problem| &problem.component).collect();
+
         let (sentence, state) = match worst.unwrap_or_default() {
             _ if lost || !self.losses.is_empty() => (
                 headline("Some data was dropped in the last hour", &self.losses),
@@ -286,7 +287,7 @@ impl OverviewPage {
             .selection
             .range
             .map(|range| (range.min(3600) / self.interval.as_secs().max(1)) as usize);
-        let span = ChartRange::of(chosen.or(known).unwrap_or_default(), self.interval);
+        let span = ChartRange::covering(chosen.or(known).unwrap_or_default(), self.interval);
         let title = match span.seconds {
             3600 => "The last hour".to_owned(),
             60 => "The last minute".to_owned(),

@@ -126,6 +126,7 @@ impl PipelinePage {
                 known.map(move |to| (from, *to))
             })
             .collect();
+
         // Configuration blocks and unconnected components appear only in the list.
         let is_drawn = |number: usize| {
             edges
@@ -137,17 +138,19 @@ impl PipelinePage {
         let drawn: Vec<usize> = (0..self.nodes.len())
             .filter(|number| is_drawn(*number))
             .collect();
-        let places: HashMap<usize, usize> = drawn
+        let indexes: HashMap<usize, usize> = drawn
             .iter()
             .enumerate()
-            .map(|(place, number)| (*number, place))
+            .map(|(index, number)| (*number, index))
             .collect();
         let edges: Vec<(usize, usize)> = edges
             .iter()
-            .map(|(from, to)| (places[from], places[to]))
+            .map(|(from, to)| (indexes[from], indexes[to]))
             .collect();
+
         let layout = graph::layout(drawn.len(), &edges);
-        let (width, height) = (layout.width + 16.0, layout.height + 16.0);
+        let width = layout.width + 16.0;
+        let height = layout.height + 16.0;
         let nodes = |tops: Range<f64>| {
             let nodes = drawn.iter().zip(&layout.nodes);
             html! {
@@ -156,6 +159,7 @@ impl PipelinePage {
                 }
             }
         };
+
         let is_few = drawn.len() <= FEW;
         let whole = html! {
             svg.fit[is_few && width < WIDTH_FITTED] viewBox=(format!("-8 -8 {width} {height:.0}")) width=(width)
@@ -173,6 +177,7 @@ impl PipelinePage {
         if is_few {
             return whole;
         }
+
         let tops = (0..).map(|band| f64::from(band) * BAND);
         html! {
             div.bands {
@@ -203,8 +208,9 @@ impl PipelinePage {
             ("e2", String::new()),
             ("e3", String::new()),
         ];
-        for ((from, to), way) in edges.iter().zip(&layout.edges) {
-            let (from, to) = (&self.nodes[drawn[*from]], &self.nodes[drawn[*to]]);
+        for ((from, to), route) in edges.iter().zip(&layout.edges) {
+            let from = &self.nodes[drawn[*from]];
+            let to = &self.nodes[drawn[*to]];
             let rate = f64::min(from.rate.unwrap_or_default(), to.rate.unwrap_or_default());
             let strength = match rate {
                 _ if rate <= 0.0 => 0,
@@ -212,7 +218,7 @@ impl PipelinePage {
                 _ if rate < 10_000.0 => 2,
                 _ => 3,
             };
-            curve(&mut paths[strength].1, way);
+            append_curve(&mut paths[strength].1, route);
         }
         paths
             .into_iter()
@@ -333,9 +339,9 @@ impl PipelineNode {
                 title { (self.local) @if !is_good { ": " (self.message) } }
                 use href="#n" {}
                 @if !is_good { g.(self.state.class()) transform="translate(-6 -5)" { (self.state.shape()) } }
-                text x="11" y="18" clip-path="url(#l)" { (cut(&self.name, NAME_MAX)) }
+                text x="11" y="18" clip-path="url(#l)" { (shorten_name(&self.name, NAME_MAX)) }
                 @if !figures.is_empty() { text.r x="194" y="33" { (figures) } }
-                text.t x="11" y="33" clip-path=(clip) { (cut(&self.label, room)) }
+                text.t x="11" y="33" clip-path=(clip) { (shorten_name(&self.label, room)) }
             }
         }
     }
@@ -353,7 +359,7 @@ fn arrowheads(layout: &GraphLayout) -> String {
 
 /// Shortens a name to `length_max` characters by removing its middle, because similar names differ
 /// at the end.
-fn cut(name: &str, length_max: usize) -> String {
+fn shorten_name(name: &str, length_max: usize) -> String {
     let length = name.chars().count();
     if length <= length_max {
         return name.to_owned();
@@ -369,14 +375,16 @@ fn cut(name: &str, length_max: usize) -> String {
 }
 
 /// Appends a curve through these points that starts and ends horizontally.
-fn curve(path: &mut String, way: &[(f64, f64)]) {
-    let Some(((x, y), rest)) = way.split_first() else {
+fn append_curve(path: &mut String, route: &[(f64, f64)]) {
+    let Some(((x, y), rest)) = route.split_first() else {
         return;
     };
     let _ = write!(path, "M{} {}", x.round(), y.round());
-    let (mut x, mut y) = (x.round(), y.round());
+    let mut x = x.round();
+    let mut y = y.round();
     for (to_x, to_y) in rest {
-        let (to_x, to_y) = (to_x.round(), to_y.round());
+        let to_x = to_x.round();
+        let to_y = to_y.round();
         let middle = ((x + to_x) / 2.0).round();
         let _ = if y == to_y {
             write!(path, "H{to_x}")
@@ -455,9 +463,9 @@ mod tests {
             ..PipelinePage::default()
         };
         let page = pipeline.render(&frame());
-        let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        packer.write_all(page.as_bytes()).unwrap();
-        let bytes = packer.finish().unwrap().len();
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(page.as_bytes()).unwrap();
+        let bytes = encoder.finish().unwrap().len();
         assert!(bytes < 50_000, "{bytes} of {}", page.len());
         assert!(page.contains("class=\"bands\"") && page.contains("<details>"));
         assert_eq!(page.matches("<use href=\"#n\"").count(), 500);

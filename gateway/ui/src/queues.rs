@@ -27,7 +27,7 @@ pub struct QueuesPage {
     /// The newest dead letters. The list may be truncated.
     pub letters: Vec<DeadLetterRow>,
     /// The number of dead-lettered items per destination.
-    pub kept: Vec<(String, u64)>,
+    pub dead_letter_items: Vec<(String, u64)>,
     /// The action to confirm, if the operator has just performed one.
     pub done: Option<CompletedAction>,
 }
@@ -114,9 +114,10 @@ impl QueuesPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
         let refresh = match &self.selection.node {
-            Some(node) => format!("/queues?only=queues&node={}", escaped(node)),
+            Some(node) => format!("/queues?only=queues&node={}", percent_encoded(node)),
             None => "/queues?only=queues".to_owned(),
         };
+
         let content = html! {
             h1 { "Queues" }
             @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (done.sentence()) } }
@@ -138,14 +139,14 @@ impl QueuesPage {
                 }
             }
             h2 #dead-letters { "Dead letters" }
-            @if self.kept.is_empty() {
+            @if self.dead_letter_items.is_empty() {
                 (nothing("No dead letters are stored."))
             } @else {
                 p.note {
                     "The destination permanently rejected this data. Fix the cause and replay \
                      it, or delete it."
                 }
-                @for (destination, items) in &self.kept { (self.refused(frame, destination, *items)) }
+                @for (destination, items) in &self.dead_letter_items { (self.refused(frame, destination, *items)) }
             }
         };
         frame.page(NavigationTab::Queues, "Queues", &content)
@@ -188,12 +189,12 @@ impl QueuesPage {
             .iter()
             .filter(|letter| letter.destination == destination)
             .collect();
-        let all = format!("component={}", escaped(destination));
+        let all = format!("component={}", percent_encoded(destination));
         html! {
             section.letters {
                 div.head {
                     h3 { a.id href=(frame.component(component(destination))) { (name(destination)) } " rejected " (units::items(items, "")) }
-                    (actions(frame, &all, "all"))
+                    (render_actions(frame, &all, "all"))
                 }
                 div.scroll {
                     table.cards {
@@ -211,12 +212,12 @@ fn component(destination: &str) -> &str {
     destination.split('#').next().unwrap_or_default()
 }
 
-fn escaped(text: &str) -> impl std::fmt::Display {
+fn percent_encoded(text: &str) -> impl std::fmt::Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
 /// Renders the buttons for the dead letters that a query selects. Deleting needs a second click.
-fn actions(frame: &PageContext, query: &str, what: &str) -> Markup {
+fn render_actions(frame: &PageContext, query: &str, what: &str) -> Markup {
     html! {
         div.actions {
             form method="post" action={ (frame.link("/queues/replay")) "?" (query) } {
@@ -289,7 +290,7 @@ impl QueueRow {
             Some((paused, _)) => ("/queues/resume", "Resume", paused),
             None => ("/queues/pause", "Pause", &self.destination),
         };
-        let action = format!("{}?component={}", frame.link(path), escaped(meant));
+        let action = format!("{}?component={}", frame.link(path), percent_encoded(meant));
         html! {
             @if self.can_be_paused {
                 form.actions method="post" action=(action) {
@@ -337,14 +338,14 @@ impl DeadLetterRow {
             tr {
                 td { (self.words) " " span.label { (self.reason) } }
                 td {
-                    a href={ (frame.link("/queues/dead-letter")) "?id=" (escaped(&self.id)) "&component=" (escaped(&self.destination)) } {
+                    a href={ (frame.link("/queues/dead-letter")) "?id=" (percent_encoded(&self.id)) "&component=" (percent_encoded(&self.destination)) } {
                         (units::items(self.items, &self.signal))
                     }
                     ", " (units::bytes(self.bytes))
                     @if !self.tenant.is_empty() { p.note { "of " (self.tenant) } }
                 }
                 td.nowrap { (frame.ago(self.refused)) " ago" }
-                td { (actions(frame, &format!("id={}", escaped(&self.id)), "it")) }
+                td { (render_actions(frame, &format!("id={}", percent_encoded(&self.id)), "it")) }
             }
         }
     }
@@ -394,6 +395,7 @@ mod tests {
             queues,
             ..QueuesPage::default()
         };
+
         let page = page.render(&crate::frame::tests::frame());
         assert_eq!(
             page.matches("/ui/queues/pause?component=a%23b\"").count(),
@@ -421,7 +423,7 @@ mod tests {
         };
         let page = QueuesPage {
             letters: vec![letter],
-            kept: vec![(hostile.into(), 1)],
+            dead_letter_items: vec![(hostile.into(), 1)],
             done: Some(CompletedAction::Removed(1)),
             ..QueuesPage::default()
         };

@@ -69,6 +69,7 @@ impl TenantsPage {
             "Series",
             "Streams",
         ];
+
         let content = html! {
             h1 { "Tenants" }
             p.note {

@@ -24,27 +24,29 @@ pub(crate) fn draw(spans: &[SpanView]) -> Markup {
             None => traces.push((&span.trace, vec![span])),
         }
     }
-    html! { @for (id, spans) in &traces { (waterfall(id, spans)) } }
+    html! { @for (id, spans) in &traces { (render_waterfall(id, spans)) } }
 }
 
-fn waterfall(id: &str, spans: &[&SpanView]) -> Markup {
+fn render_waterfall(id: &str, spans: &[&SpanView]) -> Markup {
     let start = spans.iter().map(|span| span.start).min();
     let end = spans.iter().map(|span| span.end).max();
-    let (start, end) = (start.unwrap_or_default(), end.unwrap_or_default());
-    let lasted = end.saturating_sub(start);
-    let place = |time: u64| {
+    let start = start.unwrap_or_default();
+    let end = end.unwrap_or_default();
+    let duration = end.saturating_sub(start);
+    let x_position = |time: u64| {
         let since = time.clamp(start, end.max(start)) - start;
-        since as f64 / lasted.max(1) as f64 * WIDTH
+        since as f64 / duration.max(1) as f64 * WIDTH
     };
+
     html! {
         div.item {
-            p { "Trace " b { (id) } ", " (units::brief(lasted)) }
+            p { "Trace " b { (id) } ", " (units::brief(duration)) }
             table.spans {
                 thead { tr { th { "Span" } th { "Timeline" } th.number { "Duration" } } }
                 tbody {
-                    @for (level, span) in order(spans) {
-                        @let left = place(span.start).min(WIDTH - WIDTH_MIN);
-                        @let width = (place(span.end) - left).max(WIDTH_MIN);
+                    @for (level, span) in order_spans(spans) {
+                        @let left = x_position(span.start).min(WIDTH - WIDTH_MIN);
+                        @let width = (x_position(span.end) - left).max(WIDTH_MIN);
                         tr {
                             td {
                                 div.deep {
@@ -74,7 +76,7 @@ fn waterfall(id: &str, spans: &[&SpanView]) -> Markup {
 
 /// Orders spans depth-first with their levels, and siblings by start time. A span with a missing
 /// parent, and the first span of a cycle, become roots.
-fn order<'a>(spans: &[&'a SpanView]) -> Vec<(usize, &'a SpanView)> {
+fn order_spans<'a>(spans: &[&'a SpanView]) -> Vec<(usize, &'a SpanView)> {
     let mut sorted = spans.to_vec();
     sorted.sort_by_key(|span| span.start);
     let ids: HashSet<&str> = sorted.iter().map(|span| &*span.id).collect();
@@ -84,7 +86,8 @@ fn order<'a>(spans: &[&'a SpanView]) -> Vec<(usize, &'a SpanView)> {
     }
     let is_top = |at: &usize| !ids.contains(&*sorted[*at].parent);
     let tops = (0..sorted.len()).filter(is_top).chain(0..sorted.len());
-    let (mut ordered, mut seen) = (Vec::new(), vec![false; sorted.len()]);
+    let mut ordered = Vec::new();
+    let mut seen = vec![false; sorted.len()];
     for top in tops {
         let mut open = vec![(0, top)];
         while let Some((level, at)) = open.pop() {
@@ -125,7 +128,7 @@ mod tests {
             span("z", "gone", 95, 99),
         ];
         let spans: Vec<&SpanView> = spans.iter().collect();
-        let found = order(&spans);
+        let found = order_spans(&spans);
         let found: Vec<(usize, &str)> = found.iter().map(|(level, it)| (*level, &*it.id)).collect();
         let expected = [
             (0, "a"),

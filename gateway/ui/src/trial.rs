@@ -128,18 +128,19 @@ impl TrialOutput {
     fn draw(&self) -> Markup {
         let none = Vec::new();
         let items = |side: &Result<Vec<String>, String>| side.as_ref().unwrap_or(&none).clone();
-        let (before, after) = (items(&self.before), items(&self.after));
+        let before = items(&self.before);
+        let after = items(&self.after);
         html! {
             div.sides #outcome {
-                (side("Before", &self.before, &alone(&before, &after), "gone"))
-                (side("After", &self.after, &alone(&after, &before), "new"))
+                (render_side("Before", &self.before, &find_unmatched(&before, &after), "gone"))
+                (render_side("After", &self.after, &find_unmatched(&after, &before), "new"))
             }
         }
     }
 }
 
 /// Returns, for each item, whether it is missing from the other side.
-fn alone(own: &[String], other: &[String]) -> Vec<bool> {
+fn find_unmatched(own: &[String], other: &[String]) -> Vec<bool> {
     let mut left: HashMap<&str, usize> = HashMap::new();
     for item in other {
         *left.entry(item).or_default() += 1;
@@ -154,7 +155,12 @@ fn alone(own: &[String], other: &[String]) -> Vec<bool> {
     own.iter().map(is_alone).collect()
 }
 
-fn side(title: &str, outcome: &Result<Vec<String>, String>, alone: &[bool], class: &str) -> Markup {
+fn render_side(
+    title: &str,
+    outcome: &Result<Vec<String>, String>,
+    alone: &[bool],
+    class: &str,
+) -> Markup {
     html! {
         section {
             h2 { (title) @if let Ok(items) = outcome { " " small { (items.len()) } } }

@@ -27,8 +27,8 @@ pub fn short(number: f64) -> String {
 pub(crate) fn whole(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.char_indices() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.char_indices() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -78,7 +78,9 @@ fn three_digits(number: f64) -> String {
 /// `350 ms`, `12 s`, `3 min`, `2 h 5 min`, `4 days`
 pub(crate) fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86400;
     match () {
         () if duration >= FOREVER => "forever".to_owned(),
         () if days >= 3 => format!("{} days", whole(days)),
@@ -112,7 +114,8 @@ pub(crate) fn at(nanoseconds: u64) -> SystemTime {
 /// Formats the time of day, such as `12:00:05.250`.
 pub(crate) fn clock(time: SystemTime) -> String {
     let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    let (since, moment) = (since.unwrap_or_default(), moment(time));
+    let since = since.unwrap_or_default();
+    let moment = moment(time);
     let time = moment.split(' ').nth(1).unwrap_or_default();
     format!("{time}.{:03}", since.subsec_millis())
 }
@@ -126,17 +129,21 @@ pub(crate) fn since(now: SystemTime, then: SystemTime) -> Duration {
 pub(crate) fn moment(time: SystemTime) -> String {
     let seconds = time.duration_since(SystemTime::UNIX_EPOCH);
     let seconds = seconds.unwrap_or_default().as_secs();
-    let (days, rest) = (seconds / 86400, seconds % 86400);
+    let days = seconds / 86400;
+    let rest = seconds % 86400;
     // Years that begin in March have the leap day at their end (Howard Hinnant's `civil_from_days`).
     let day = days + 719_468;
-    let (era, day) = (day / 146_097, day % 146_097);
+    let era = day / 146_097;
+    let day = day % 146_097;
     let year = (day - day / 1460 + day / 36524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;
     let day = day - (153 * month + 2) / 5 + 1;
     let month = if month < 10 { month + 3 } else { month - 9 };
     let year = era * 400 + year + u64::from(month <= 2);
-    let (hour, minute, second) = (rest / 3600, rest / 60 % 60, rest % 60);
+    let hour = rest / 3600;
+    let minute = rest / 60 % 60;
+    let second = rest % 60;
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 

@@ -54,19 +54,19 @@ const ROWS_SEARCHED: usize = 8;
 
 /// Renders a body with one statement per line.
 pub(crate) fn code(body: &[DisplayStatement]) -> Markup {
-    html! { div.code { (statements(body)) } }
+    html! { div.code { (render_statements(body)) } }
 }
 
-fn statements(body: &[DisplayStatement]) -> Markup {
+fn render_statements(body: &[DisplayStatement]) -> Markup {
     html! {
         @for statement in body {
             @match statement {
-                DisplayStatement::Attribute(name, value) => div { b { (name) } " = " (shown(value)) },
+                DisplayStatement::Attribute(name, value) => div { b { (name) } " = " (render_value(value)) },
                 DisplayStatement::Block { name, label, body } => div {
                     b.block { (name) } " "
                     @if !label.is_empty() { i { (quoted(label)) } " " }
                     "{"
-                    @if !body.is_empty() { div.inner { (statements(body)) } }
+                    @if !body.is_empty() { div.inner { (render_statements(body)) } }
                     "}"
                 },
             }
@@ -74,30 +74,30 @@ fn statements(body: &[DisplayStatement]) -> Markup {
     }
 }
 
-fn shown(value: &DisplayValue) -> Markup {
-    let is_long = length(value) > LINE_LENGTH;
+fn render_value(value: &DisplayValue) -> Markup {
+    let is_long = inline_length(value) > LINE_LENGTH;
     html! {
         @match value {
             DisplayValue::Plain(text) => span.plain { (text) },
-            DisplayValue::Text(text) => (written(text)),
-            DisplayValue::Opaque(text) => span.opaque { (beginning(text)) },
+            DisplayValue::Text(text) => (render_string(text)),
+            DisplayValue::Opaque(text) => span.opaque { (truncate_text(text)) },
             DisplayValue::Array(items) => {
                 "["
                 @if is_long {
                     div.inner {
-                        (lines(&items[..items.len().min(ITEMS_SHOWN)]))
+                        (render_lines(&items[..items.len().min(ITEMS_SHOWN)]))
                     }
                     @if items.len() > ITEMS_SHOWN {
                         details.inner {
                             summary { (items.len() - ITEMS_SHOWN) " more" }
-                            (lines(&items[ITEMS_SHOWN..items.len().min(SHOWN_MAX)]))
-                            (cut(items.len(), "items"))
+                            (render_lines(&items[ITEMS_SHOWN..items.len().min(SHOWN_MAX)]))
+                            (truncation_note(items.len(), "items"))
                         }
                     }
                 } @else {
                     @for (number, item) in items.iter().enumerate() {
                         @if number > 0 { ", " }
-                        (shown(item))
+                        (render_value(item))
                     }
                 }
                 "]"
@@ -106,12 +106,12 @@ fn shown(value: &DisplayValue) -> Markup {
                 "{"
                 @if is_long {
                     div.inner {
-                        @for (name, value) in fields { div { (name) " = " (shown(value)) "," } }
+                        @for (name, value) in fields { div { (name) " = " (render_value(value)) "," } }
                     }
                 } @else {
                     @for (number, (name, value)) in fields.iter().enumerate() {
                         @if number > 0 { "," }
-                        " " (name) " = " (shown(value))
+                        " " (name) " = " (render_value(value))
                     }
                     @if !fields.is_empty() { " " }
                 }
@@ -122,7 +122,7 @@ fn shown(value: &DisplayValue) -> Markup {
 }
 
 /// Renders a quoted string, truncated if it is long.
-fn written(text: &str) -> Markup {
+fn render_string(text: &str) -> Markup {
     html! {
         @match text.char_indices().nth(LETTERS_MAX) {
             None => i { (quoted(text)) },
@@ -135,7 +135,7 @@ fn written(text: &str) -> Markup {
 }
 
 /// Truncates an unquoted string if it is long.
-fn beginning(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     match text.char_indices().nth(LETTERS_MAX) {
         None => text.to_owned(),
         Some((end, _)) => {
@@ -146,7 +146,7 @@ fn beginning(text: &str) -> String {
 }
 
 /// Renders a note if a list was truncated.
-fn cut(count: usize, what: &str) -> Markup {
+fn truncation_note(count: usize, what: &str) -> Markup {
     html! {
         @if count > SHOWN_MAX {
             p.note { "Showing the first " (SHOWN_MAX) " of " (units::whole(count as u64)) " " (what) ". The API returns all of them." }
@@ -154,18 +154,19 @@ fn cut(count: usize, what: &str) -> Markup {
     }
 }
 
-fn lines(items: &[DisplayValue]) -> Markup {
-    html! { @for item in items { div { (shown(item)) "," } } }
+fn render_lines(items: &[DisplayValue]) -> Markup {
+    html! { @for item in items { div { (render_value(item)) "," } } }
 }
 
-fn length(value: &DisplayValue) -> usize {
+fn inline_length(value: &DisplayValue) -> usize {
     match value {
         DisplayValue::Plain(text) | DisplayValue::Text(text) | DisplayValue::Opaque(text) => {
             text.len()
         }
-        DisplayValue::Array(items) => items.iter().map(|item| length(item) + 2).sum(),
+        DisplayValue::Array(items) => items.iter().map(|item| inline_length(item) + 2).sum(),
         DisplayValue::Object(fields) => {
-            let field = |(name, value): &(String, DisplayValue)| name.len() + length(value) + 5;
+            let field =
+                |(name, value): &(String, DisplayValue)| name.len() + inline_length(value) + 5;
             fields.iter().map(field).sum()
         }
     }
@@ -229,7 +230,7 @@ fn is_fault(statement: &DisplayStatement) -> bool {
 }
 
 /// Whether a row contains all search terms.
-fn has(row: &[DisplayStatement], words: &[String]) -> bool {
+fn matches_terms(row: &[DisplayStatement], terms: &[String]) -> bool {
     fn add(value: &DisplayValue, text: &mut String) {
         match value {
             DisplayValue::Plain(found)
@@ -253,20 +254,21 @@ fn has(row: &[DisplayStatement], words: &[String]) -> bool {
             add(value, &mut text);
         }
     }
-    words.iter().all(|word| text.contains(word))
+    terms.iter().all(|word| text.contains(word))
 }
 
 /// Renders the blocks with this name as a table.
 fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
-    let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
+    let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
     let rows = body.iter().filter_map(|statement| match statement {
         DisplayStatement::Block { name, body, .. } if name == wanted && is_flat(body) => Some(body),
         _ => None,
     });
-    let rows = rows.filter(|row| has(row, &words));
+    let rows = rows.filter(|row| matches_terms(row, &terms));
     let mut rows: Vec<&Vec<DisplayStatement>> = rows.collect();
     // Rows with errors come first.
     rows.sort_by_key(|row| !row.iter().any(is_fault));
+
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
         if let DisplayStatement::Attribute(name, _) = statement
@@ -275,8 +277,9 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
             columns.push(name);
         }
     }
-    let place = |column: &&str| FIRST.iter().position(|name| name == column);
-    columns.sort_by_key(|column| place(column).unwrap_or(FIRST.len()));
+    let rank = |column: &&str| FIRST.iter().position(|name| name == column);
+    columns.sort_by_key(|column| rank(column).unwrap_or(FIRST.len()));
+
     let cell = |row: &[DisplayStatement], column: &str| {
         let found = row.iter().find_map(|statement| match statement {
             DisplayStatement::Attribute(name, value) if name == column => Some(value),
@@ -286,21 +289,22 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
             td.nowrap[column == "url"] {
                 @match found {
                     None => "",
-                    Some(DisplayValue::Text(text)) if column == "health" => (health(text)),
+                    Some(DisplayValue::Text(text)) if column == "health" => (render_health(text)),
                     Some(DisplayValue::Text(text)) if column == "job" => (name(text)),
                     Some(DisplayValue::Text(text)) if column.ends_with("duration") => (rounded_duration(text)),
                     Some(DisplayValue::Text(text)) => (moment(text)),
                     Some(DisplayValue::Object(fields)) => @for (name, value) in fields {
                         span.label {
                             (name) "="
-                            @match value { DisplayValue::Text(text) => (text), value => (shown(value)) }
+                            @match value { DisplayValue::Text(text) => (text), value => (render_value(value)) }
                         } " "
                     },
-                    Some(value) => (shown(value)),
+                    Some(value) => (render_value(value)),
                 }
             }
         }
     };
+
     html! {
         div.scroll {
             table.info {
@@ -309,7 +313,7 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
                 tbody { @for row in rows.iter().take(SHOWN_MAX) { tr { @for column in &columns { (cell(row, column)) } } } }
             }
         }
-        (cut(rows.len(), "rows"))
+        (truncation_note(rows.len(), "rows"))
     }
 }
 
@@ -343,7 +347,7 @@ fn rounded_duration(text: &str) -> String {
     }
 }
 
-fn health(word: &str) -> Markup {
+fn render_health(word: &str) -> Markup {
     use crate::DisplayState;
     let state = match word {
         "up" | "healthy" => DisplayState::Good,

@@ -74,7 +74,7 @@ impl graph::Component for Component {
             let backend = LokiBackend::new(endpoint, metrics.clone())?;
             admit(&ctx, &backend)?;
             let settings = endpoint.settings();
-            let sender = QueueSender::of(
+            let sender = QueueSender::for_family(
                 PayloadFamily::Loki,
                 QueueName::Endpoint(queues.clone(), number),
                 ctx.clone(),

@@ -97,7 +97,7 @@ impl graph::Component for Component {
             };
             let backend = Arc::new(PyroscopeBackend::new(endpoint, metrics)?);
             admit(&ctx, &*backend)?;
-            let sender = QueueSender::of(
+            let sender = QueueSender::for_family(
                 PayloadFamily::Pyroscope,
                 queue,
                 ctx.clone(),

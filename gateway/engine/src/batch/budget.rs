@@ -124,7 +124,9 @@ impl MemoryBudget {
             if bytes > allowed
                 && let Some(weights) = self.shared.weights.get()
             {
-                allowed = allowed_at(SHARE_OF_FREE * u64::from(weights.of(tenant).min(WEIGHT_MAX)));
+                allowed = allowed_at(
+                    SHARE_OF_FREE * u64::from(weights.weight_for(tenant).min(WEIGHT_MAX)),
+                );
             }
             if bytes > allowed {
                 return Err(BudgetExhausted {

@@ -167,7 +167,7 @@ impl Codec {
         limit: u64,
         admit: &mut dyn FnMut(u64) -> Result<(), BudgetExhausted>,
     ) -> Result<DecompressedBody, CodecError> {
-        inflate::inflate(self, body, limit, admit)
+        inflate::inflate_body(self, body, limit, admit)
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     /// Returns text that compresses like telemetry: repetitive, but without identical lines.
-    fn sample(length: usize) -> Vec<u8> {
+    fn sample_text(length: usize) -> Vec<u8> {
         let lines = (0_u32..).map(|n| format!("{n} level=info msg=\"request {}\"\n", n * 7919));
         let mut text = Vec::with_capacity(length + 64);
         for line in lines {
@@ -263,7 +263,7 @@ mod tests {
         text
     }
 
-    fn compressing() -> impl Iterator<Item = Codec> {
+    fn compressing_codecs() -> impl Iterator<Item = Codec> {
         Codec::ALL
             .into_iter()
             .filter(|codec| *codec != Codec::Identity)
@@ -273,7 +273,7 @@ mod tests {
     fn compression_round_trips() {
         for codec in Codec::ALL {
             for length in [0, 1, 100, 65_536, 300_000] {
-                let plain = sample(length);
+                let plain = sample_text(length);
                 let compressed = codec.compress(&plain);
                 let unpacked = codec.decompress(&compressed, length as u64);
                 assert!(unpacked.as_deref() == Ok(&plain[..]), "{codec} {length}");
@@ -286,7 +286,12 @@ mod tests {
 
     #[test]
     fn snappy_blocks_are_joined_without_recompression() {
-        let pieces = [sample(70_000), Vec::new(), sample(10), sample(300)];
+        let pieces = [
+            sample_text(70_000),
+            Vec::new(),
+            sample_text(10),
+            sample_text(300),
+        ];
         let compressed = pieces.each_ref().map(|piece| Codec::Snappy.compress(piece));
         let joined = Codec::Snappy.join(compressed.iter()).unwrap();
         let plain = Codec::Snappy.decompress(&joined, 1 << 20);
@@ -298,7 +303,7 @@ mod tests {
 
     #[test]
     fn levels_are_applied_and_clamped() {
-        let plain = sample(100_000);
+        let plain = sample_text(100_000);
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Deflate] {
             let fast = codec.compress_at(&plain, 1);
             let small = codec.compress_at(&plain, 9);
@@ -313,7 +318,7 @@ mod tests {
 
     #[test]
     fn limit_is_exact() {
-        let plain = sample(200_000);
+        let plain = sample_text(200_000);
         for codec in Codec::ALL {
             let compressed = codec.compress(&plain);
             assert!(codec.decompress(&compressed, 200_000).is_ok(), "{codec}");
@@ -331,25 +336,25 @@ mod tests {
     #[test]
     fn compression_bombs_stay_within_the_limit() {
         let zeros = vec![0; 64 << 20];
-        for codec in compressing() {
+        for codec in compressing_codecs() {
             let bomb = codec.compress(&zeros);
-            let mut taken = 0;
+            let mut reserved = 0;
             let response = codec.inflate(&bomb, 8 << 20, &mut |bytes| {
-                taken += bytes;
+                reserved += bytes;
                 Ok(())
             });
             assert!(
                 matches!(response, Err(CodecError::TooLarge { .. })),
                 "{codec}"
             );
-            assert!(taken <= (8 << 20) + 1, "{codec} took {taken}");
+            assert!(reserved <= (8 << 20) + 1, "{codec} took {reserved}");
         }
     }
 
     /// A flood of identical stack traces compresses by a factor of several hundred.
     #[test]
     fn high_compression_ratios_are_accepted() {
-        for codec in compressing() {
+        for codec in compressing_codecs() {
             let compressed = codec.compress_at(&vec![b'x'; 8 << 20], 9);
             let plain = codec.decompress(&compressed, 8 << 20);
             assert_eq!(plain.map(|plain| plain.len()), Ok(8 << 20), "{codec}");
@@ -368,23 +373,23 @@ mod tests {
             (Codec::Zstd, zstd),
             (Codec::Snappy, snappy),
         ] {
-            let mut taken = 0;
+            let mut reserved = 0;
             let response = codec.inflate(&body.into(), 1 << 30, &mut |bytes| {
-                taken += bytes;
+                reserved += bytes;
                 Ok(())
             });
             assert!(
                 matches!(response, Err(CodecError::Corrupt { .. })),
                 "{codec}"
             );
-            assert!(taken <= (1 << 20) + 1, "{codec} took {taken}");
+            assert!(reserved <= (1 << 20) + 1, "{codec} took {reserved}");
         }
     }
 
     /// Go's `flate` package writes this format, so Loki clients send it.
     #[test]
     fn raw_deflate_is_accepted() {
-        let plain = sample(70_000);
+        let plain = sample_text(70_000);
         let zlib = Codec::Deflate.compress(&plain);
         let raw = zlib.slice(2..zlib.len() - 4);
         let inflate = |body: &Bytes| Codec::Deflate.inflate(body, 1 << 20, &mut |_| Ok(()));
@@ -396,8 +401,8 @@ mod tests {
 
     #[test]
     fn memory_is_reserved_before_allocation() {
-        for codec in compressing() {
-            let compressed = codec.compress(&sample(300_000));
+        for codec in compressing_codecs() {
+            let compressed = codec.compress(&sample_text(300_000));
             let none = BudgetExhausted { wanted: 1, free: 0 };
             let response = codec.inflate(&compressed, 1 << 20, &mut |_| Err(none));
             assert_eq!(response.err(), Some(CodecError::Exhausted(none)), "{codec}");
@@ -406,8 +411,8 @@ mod tests {
 
     #[test]
     fn truncated_and_corrupt_bodies_are_rejected() {
-        let plain = sample(3_000);
-        for codec in compressing() {
+        let plain = sample_text(3_000);
+        for codec in compressing_codecs() {
             let compressed = codec.compress(&plain);
             for end in 0..compressed.len() {
                 let response = codec.decompress(&compressed.slice(..end), 1 << 20);
@@ -418,18 +423,18 @@ mod tests {
                 let may_be_empty = codec == Codec::SnappyFramed && end <= SNAPPY_STREAM.len();
                 assert!(response.is_err() || may_be_empty, "{codec} cut at {end}");
             }
-            let mut damaged = compressed.to_vec();
-            let middle = damaged.len() / 2;
-            damaged[middle] ^= 0x10;
-            let response = codec.decompress(&damaged.into(), 1 << 20);
+            let mut corrupt = compressed.to_vec();
+            let middle = corrupt.len() / 2;
+            corrupt[middle] ^= 0x10;
+            let response = codec.decompress(&corrupt.into(), 1 << 20);
             assert!(response.as_deref() != Ok(&plain[..]), "{codec}");
         }
     }
 
     #[test]
     fn trailing_bytes_are_rejected() {
-        for codec in compressing() {
-            let mut compressed = codec.compress(&sample(3_000)).to_vec();
+        for codec in compressing_codecs() {
+            let mut compressed = codec.compress(&sample_text(3_000)).to_vec();
             compressed.extend_from_slice(b"GARBAGE");
             let response = codec.decompress(&compressed.into(), 1 << 20);
             assert!(
@@ -441,8 +446,8 @@ mod tests {
 
     #[test]
     fn concatenated_members_are_read_and_flagged() {
-        let first = sample(70_000);
-        let second = sample(90_000);
+        let first = sample_text(70_000);
+        let second = sample_text(90_000);
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Lz4] {
             let compressed = [codec.compress(&first), codec.compress(&second)].concat();
             let inflated = codec
@@ -504,7 +509,7 @@ mod tests {
 
     #[test]
     fn default_gzip_is_nearly_as_small_as_zlib_default() {
-        let plain = sample(200_000);
+        let plain = sample_text(200_000);
         let mut zlib = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         std::io::Write::write_all(&mut zlib, &plain).unwrap();
         let ours = Codec::Gzip.compress(&plain).len();
@@ -516,7 +521,7 @@ mod tests {
     fn incompressible_body_round_trips() {
         let hashes = (0..30_000).map(|seed| xxhash_rust::xxh64::xxh64(b"", seed));
         let plain: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
-        for codec in compressing() {
+        for codec in compressing_codecs() {
             let restored = codec.decompress(&codec.compress(&plain), 1 << 20);
             assert!(restored.as_deref() == Ok(&plain[..]), "{codec}");
         }

@@ -89,10 +89,10 @@ impl StagedWrites {
     }
 
     /// Records permanently rejected items, with a message for the client.
-    pub fn reject(&mut self, items: u64, why: impl Into<String>) {
+    pub fn reject(&mut self, items: u64, message: impl Into<String>) {
         if items > 0 {
             self.rejected += items;
-            self.rejection.get_or_insert_with(|| why.into());
+            self.rejection.get_or_insert_with(|| message.into());
         }
     }
 

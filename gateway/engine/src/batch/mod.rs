@@ -242,7 +242,7 @@ impl Payload {
     pub fn otlp(&self) -> Result<&OtlpPayload, Refusal> {
         match self {
             Self::Otlp(otlp) => Ok(otlp),
-            other => Err(other.wrong_family("OTLP")),
+            other => Err(other.family_mismatch("OTLP")),
         }
     }
 
@@ -265,7 +265,7 @@ impl Payload {
     pub fn prometheus(&self) -> Result<&PrometheusPayload, Refusal> {
         match self {
             Self::Prometheus(series) => Ok(series),
-            other => Err(other.wrong_family("Prometheus series")),
+            other => Err(other.family_mismatch("Prometheus series")),
         }
     }
 
@@ -276,7 +276,7 @@ impl Payload {
     pub fn loki(&self) -> Result<&LokiPayload, Refusal> {
         match self {
             Self::Loki(loki) => Ok(loki),
-            other => Err(other.wrong_family("Loki streams")),
+            other => Err(other.family_mismatch("Loki streams")),
         }
     }
 
@@ -287,18 +287,18 @@ impl Payload {
     pub fn pyroscope(&self) -> Result<&PyroscopePayload, Refusal> {
         match self {
             Self::Pyroscope(pyroscope) => Ok(pyroscope),
-            other => Err(other.wrong_family("profiles")),
+            other => Err(other.family_mismatch("profiles")),
         }
     }
 
-    fn wrong_family(&self, expected: &str) -> Refusal {
-        let got = match self {
+    fn family_mismatch(&self, expected: &str) -> Refusal {
+        let actual = match self {
             Self::Otlp(_) => "OTLP",
             Self::OtlpProfiles(_) => "OTLP profiles",
             Self::Prometheus(_) => "Prometheus series",
             Self::Loki(_) => "Loki streams",
             Self::Pyroscope(_) => "profiles",
         };
-        Refusal::invalid("wrong_family", format!("expected {expected}, got {got}"))
+        Refusal::invalid("wrong_family", format!("expected {expected}, got {actual}"))
     }
 }

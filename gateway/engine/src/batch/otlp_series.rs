@@ -18,14 +18,14 @@ const SERIES_BITS: u64 = (1 << 36) - 1;
 
 /// The data points of a request in item order, each with the identity of its series.
 pub(crate) fn points(body: &[u8]) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
-    protos::resources(body).flat_map(|resource| points_of(resource, identify(resource)))
+    protos::resources(body).flat_map(|resource| points_of(resource, hash_resource(resource)))
 }
 
 /// The order keys of a request. Resources with a `target_info` need no look at their points.
 pub(crate) fn order_keys(body: &[u8]) -> Vec<u64> {
     let mut keys = Vec::new();
     for resource in protos::resources(body) {
-        let identity = identify(resource);
+        let identity = hash_resource(resource);
         if identity & HAS_TARGET_INFO == 0 {
             keys.extend(points_of(resource, identity).map(|(series, _)| series));
         } else {
@@ -61,7 +61,7 @@ fn points_of(resource: Resource<'_>, identity: u64) -> impl Iterator<Item = (u64
 
 /// Hashes a resource. If it has an instance ID, its other attributes may change without changing
 /// its series.
-pub(crate) fn identify(resource: Resource<'_>) -> u64 {
+pub(crate) fn hash_resource(resource: Resource<'_>) -> u64 {
     let is_identifying = |attribute: &Attribute<'_>| IDENTIFYING.contains(&attribute.key);
     let attributes = resource.attributes();
     let identifying = attributes.clone().filter(is_identifying);
@@ -105,7 +105,7 @@ pub(crate) mod tests {
 
     type Pairs<'a> = &'a [(&'a str, &'a str)];
 
-    fn attributes(pairs: Pairs<'_>) -> Vec<KeyValue> {
+    fn to_attributes(pairs: Pairs<'_>) -> Vec<KeyValue> {
         let attribute = |(key, value): &(&str, &str)| {
             let mut attribute = KeyValue::default();
             (*key).clone_into(&mut attribute.key);
@@ -120,7 +120,7 @@ pub(crate) mod tests {
     /// A request with one gauge point.
     pub(crate) fn gauge(resource: Pairs<'_>, labels: Pairs<'_>, time: u64, value: f64) -> Vec<u8> {
         let data_points = vec![metrics::NumberDataPoint {
-            attributes: attributes(labels),
+            attributes: to_attributes(labels),
             time_unix_nano: time,
             value: Some(metrics::number_data_point::Value::AsDouble(value)),
             ..Default::default()
@@ -132,7 +132,7 @@ pub(crate) mod tests {
         };
         let resource_metrics = vec![metrics::ResourceMetrics {
             resource: Some(Resource {
-                attributes: attributes(resource),
+                attributes: to_attributes(resource),
                 ..Default::default()
             }),
             scope_metrics: vec![metrics::ScopeMetrics {

@@ -28,7 +28,7 @@ pub enum QueueLocation {
 
 impl QueueLocation {
     /// The location of the queue with this name.
-    pub fn of(name: &str) -> Self {
+    pub fn from_queue_name(name: &str) -> Self {
         Self::split(name).0
     }
 
@@ -116,8 +116,8 @@ const PARKED: &str = "parked-queue/";
 
 impl QueueKey {
     /// Returns the name of a component's queue. Signals and tenants cannot contain a slash.
-    pub fn queue_name(&self, component: &str, place: QueueLocation) -> String {
-        let prefix = match place {
+    pub fn queue_name(&self, component: &str, location: QueueLocation) -> String {
+        let prefix = match location {
             QueueLocation::First => String::new(),
             QueueLocation::Second => SECOND.to_owned(),
             QueueLocation::Inherited(origin) => format!("{INHERITED}{origin:016x}/"),

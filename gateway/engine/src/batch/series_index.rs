@@ -95,7 +95,7 @@ impl SeriesIndex {
         self.hashes.shrink_to_fit();
         let index = Arc::new(self);
         if let Some(key) = cache_key(frame) {
-            cache().insert(key, index.clone());
+            lock_cache().insert(key, index.clone());
         }
         index
     }
@@ -103,11 +103,11 @@ impl SeriesIndex {
     /// The index of a request, if it is in the cache.
     pub fn cached(frame: &OtlpFrame) -> Option<Arc<Self>> {
         let key = cache_key(frame)?;
-        cache().indexes.get(&key).cloned()
+        lock_cache().indexes.get(&key).cloned()
     }
 
     /// The index of a request, which is read unless it is cached. Returns `None` if it is corrupt.
-    pub(crate) fn of(frame: &OtlpFrame) -> Option<Arc<Self>> {
+    pub(crate) fn for_frame(frame: &OtlpFrame) -> Option<Arc<Self>> {
         Self::cached(frame).or_else(|| {
             let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
             Some(Self::new(&body.ok()?).cache_for(frame))
@@ -141,7 +141,7 @@ fn cache_key(frame: &OtlpFrame) -> Option<u128> {
     (frame.codec == Codec::Snappy).then(|| xxh3_128_with_seed(&frame.bytes, *KEY_SEED))
 }
 
-fn cache() -> MutexGuard<'static, IndexCache> {
+fn lock_cache() -> MutexGuard<'static, IndexCache> {
     CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -101,9 +101,9 @@ pub struct SharedLogSlot {
 
 impl SharedLogSlot {
     /// Uses a log until it is dropped or replaced.
-    pub fn install(&self, log: Weak<dyn SharedLog>) {
+    pub fn install(&self, shared_log: Weak<dyn SharedLog>) {
         if !self.is_disabled.load(Ordering::Relaxed) {
-            self.log.store(Some(Arc::new(log)));
+            self.log.store(Some(Arc::new(shared_log)));
         }
     }
 
@@ -119,7 +119,8 @@ impl SharedLogSlot {
 
     /// Whether the data of this WAL queue passes through a log.
     pub fn replicates(&self, queue: &str) -> bool {
-        self.get().is_some_and(|log| log.replicates(queue))
+        self.get()
+            .is_some_and(|shared_log| shared_log.replicates(queue))
     }
 
     pub(crate) fn unread(&self, queue: &str) -> Option<UnreadData> {
@@ -132,7 +133,7 @@ impl SharedLogSlot {
         queue: &wal::Queue,
         records: Vec<wal::Record>,
     ) -> Result<Vec<wal::Record>, wal::CommitError> {
-        let Some(log) = self.get() else {
+        let Some(shared_log) = self.get() else {
             return Ok(records);
         };
 
@@ -140,7 +141,7 @@ impl SharedLogSlot {
         staged
             .appends
             .extend(records.into_iter().map(|record| (queue.clone(), record)));
-        let stored = log.store(&mut staged).await;
+        let stored = shared_log.store(&mut staged).await;
         stored.map_err(|refusal| wal::CommitError::Unavailable(refusal.to_string()))?;
         Ok(staged
             .appends

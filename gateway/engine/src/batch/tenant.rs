@@ -248,15 +248,15 @@ impl RequestMetadata {
     pub fn in_common(&self, others: &Self) -> Self {
         let both = self
             .iter()
-            .filter(|pair| others.iter().any(|it| it == *pair));
+            .filter(|pair| others.iter().any(|other| other == *pair));
         Self::new(both.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
     /// Returns the pairs for which `keep` is true.
     #[must_use]
     pub fn filter(&self, keep: impl Fn(&str, &str) -> bool) -> Self {
-        let kept = self.iter().filter(|(name, value)| keep(name, value));
-        Self::new(kept.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        let selected = self.iter().filter(|(name, value)| keep(name, value));
+        Self::new(selected.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
     /// Whether a pair identifies the sender of `tenant`'s data. Components that remove metadata
@@ -356,15 +356,19 @@ mod tests {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata = RequestMetadata::new([pair("X-Scope-OrgID", "a"), pair("other", "b")]);
         assert_eq!(metadata.values("x-scope-orgid").collect::<Vec<_>>(), ["a"]);
-        let kept = metadata.only(&["X-SCOPE-ORGID".to_owned()]);
-        assert_eq!(kept.iter().collect::<Vec<_>>(), [("x-scope-orgid", "a")]);
+        let selected = metadata.only(&["X-SCOPE-ORGID".to_owned()]);
+        assert_eq!(
+            selected.iter().collect::<Vec<_>>(),
+            [("x-scope-orgid", "a")]
+        );
         assert!(metadata.only(&["absent".to_owned()]).is_empty());
     }
 
     #[test]
     fn sanitized_names_are_valid_and_distinct() {
         assert_eq!(Tenant::sanitize("team-a").as_str(), "team-a");
-        let (long, longer) = ("x".repeat(151), "x".repeat(152));
+        let long = "x".repeat(151);
+        let longer = "x".repeat(152);
         let names = ["a@b", "a/b", "a_b", "..", "ä", &long, &longer];
         let tenants = std::collections::HashSet::from(names.map(Tenant::sanitize));
         assert_eq!(tenants.len(), names.len());

@@ -17,7 +17,7 @@ impl TenantWeights {
     }
 
     /// The weight of a tenant, which is at least 1.
-    pub fn of(&self, tenant: &Tenant) -> u32 {
+    pub fn weight_for(&self, tenant: &Tenant) -> u32 {
         self.0.as_ref().map_or(1, |lookup| lookup(tenant).max(1))
     }
 }

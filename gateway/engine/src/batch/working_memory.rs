@@ -124,7 +124,7 @@ impl MemoryMeter for WorkingMemory {
 mod tests {
     use super::*;
 
-    fn request(budget: &MemoryBudget, bytes: usize) -> BatchContext {
+    fn reserved_context(budget: &MemoryBudget, bytes: usize) -> BatchContext {
         let mut context = BatchContext::default();
         let memory = WorkingMemory::new(budget, &context);
         memory.attach(&mut context, bytes).unwrap();
@@ -134,10 +134,10 @@ mod tests {
     #[test]
     fn only_request_of_tenant_may_exceed_fair_share() {
         let budget = MemoryBudget::new(1000);
-        let context = request(&budget, 400);
+        let context = reserved_context(&budget, 400);
         assert_eq!(WorkingMemory::new(&budget, &context).reserve(450), Ok(()));
 
-        let _second = request(&budget, 1);
+        let _second = reserved_context(&budget, 1);
         let refused = WorkingMemory::new(&budget, &context).reserve(450);
         assert!(refused.unwrap_err().is_retryable());
         assert_eq!(budget.used(), 401);
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn batch_that_can_never_fit_is_refused_permanently() {
         let budget = MemoryBudget::new(1000);
-        let mut context = request(&budget, 400);
+        let mut context = reserved_context(&budget, 400);
         let mut memory = WorkingMemory::new(&budget, &context);
         assert!(!memory.charge(451));
         memory.release(451);

@@ -72,7 +72,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn wait(size: usize, timeout: u32) -> MinimumSize {
+    fn minimum_size(size: usize, timeout: u32) -> MinimumSize {
         let timeout = timeout * SECOND;
         MinimumSize { size, timeout }
     }
@@ -81,18 +81,19 @@ mod tests {
     async fn size_zero_does_not_wait() {
         let now = Instant::now();
         assert_eq!(
-            ClusterAdmission::new(wait(0, 0), now),
+            ClusterAdmission::new(minimum_size(0, 0), now),
             ClusterAdmission::Open
         );
         assert_eq!(
-            ClusterAdmission::Open.next(wait(0, 0), 0, now),
+            ClusterAdmission::Open.next(minimum_size(0, 0), 0, now),
             ClusterAdmission::Open
         );
     }
 
     #[tokio::test]
     async fn waits_for_size_and_again_after_shrinking() {
-        let (wait, start) = (wait(3, 0), Instant::now());
+        let wait = minimum_size(3, 0);
+        let start = Instant::now();
         let waiting = ClusterAdmission::new(wait, start);
         assert!(!waiting.admits() && waiting.deadline(wait).is_none());
         let later = start + 3600 * SECOND;
@@ -106,7 +107,8 @@ mod tests {
 
     #[tokio::test]
     async fn wait_ends_at_the_timeout() {
-        let (wait, start) = (wait(3, 10), Instant::now());
+        let wait = minimum_size(3, 10);
+        let start = Instant::now();
         let waiting = ClusterAdmission::new(wait, start);
         assert_eq!(waiting.deadline(wait), Some(start + 10 * SECOND));
         assert_eq!(waiting.next(wait, 1, start + 9 * SECOND), waiting);

@@ -41,7 +41,7 @@ impl OwnershipAudit {
     }
 
     /// Updates the full set of keys.
-    pub(super) fn of(self, all: KeyChecksum, now: Instant) -> Self {
+    pub(super) fn with_expected(self, all: KeyChecksum, now: Instant) -> Self {
         Self { all, ..self }.seen(self.claimed, now)
     }
 
@@ -66,7 +66,8 @@ impl OwnershipAudit {
         if self.differs_since.is_none_or(is_new) {
             return AuditResult::default();
         }
-        let (all, claimed) = (self.all.keys, self.claimed.keys);
+        let all = self.all.keys;
+        let claimed = self.claimed.keys;
         if all == claimed {
             AuditResult {
                 unowned: 1,
@@ -87,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    fn claim(numbers: impl IntoIterator<Item = u8>) -> KeyChecksum {
+    fn checksum_keys(numbers: impl IntoIterator<Item = u8>) -> KeyChecksum {
         KeyChecksum::of(numbers.into_iter().map(|number| RingKey::of(&[number])))
     }
 
@@ -95,10 +96,10 @@ mod tests {
     async fn only_lasting_mismatches_are_reported() {
         let start = Instant::now();
         let late = start + GRACE_PERIOD;
-        let audit = OwnershipAudit::new(claim(0..10), start);
+        let audit = OwnershipAudit::new(checksum_keys(0..10), start);
         assert_eq!(audit.finding(start), AuditResult::default());
         let finding = |numbers: Vec<u8>| {
-            let finding = audit.seen(claim(numbers), start).finding(late);
+            let finding = audit.seen(checksum_keys(numbers), start).finding(late);
             (finding.unowned, finding.multiply_owned)
         };
         assert_eq!(finding((0..10).collect()), (0, 0));
@@ -106,7 +107,9 @@ mod tests {
         assert_eq!(finding((0..10).chain(0..2).collect()), (0, 2));
         assert_eq!(finding((1..10).chain([5]).collect()), (1, 1));
         // A match in between resets the timer.
-        let passed = audit.seen(claim(0..10), start).seen(claim(0..9), late);
+        let passed = audit
+            .seen(checksum_keys(0..10), start)
+            .seen(checksum_keys(0..9), late);
         assert_eq!(passed.finding(late), AuditResult::default());
         assert_eq!(passed.finding(late + GRACE_PERIOD).unowned, 1);
     }

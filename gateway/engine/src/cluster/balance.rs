@@ -23,17 +23,19 @@ pub(super) async fn run(
     let mut windows = interval(window);
     windows.set_missed_tick_behavior(MissedTickBehavior::Delay);
     windows.tick().await;
-    let mut settled = 0;
+
+    let mut stable_windows = 0;
     loop {
         windows.tick().await;
         cluster.set_work(&workload.turn(window)).await;
-        settled += 1;
+        stable_windows += 1;
         if owners.has_changed().unwrap_or_default() {
             owners.mark_unchanged();
-            settled = 0;
+            stable_windows = 0;
         }
+
         let view = shared.view();
-        if settled < STABLE_WINDOWS || !view.is_balancer() {
+        if stable_windows < STABLE_WINDOWS || !view.is_balancer() {
             continue;
         }
         if let Some(pins) = view.improved_pins() {

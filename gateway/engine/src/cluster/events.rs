@@ -30,7 +30,8 @@ impl MembershipEvents {
         let add = |meter: &AtomicU64, number: usize| {
             meter.fetch_add(number as u64, Ordering::Relaxed);
         };
-        let (before_by, after_by) = (by_name(before), by_name(after));
+        let before_by = by_name(before);
+        let after_by = by_name(after);
         let is_in = |name: &&&str, other: &BTreeMap<&str, &Member>| other.contains_key(**name);
         let joined = after_by.keys().filter(|name| !is_in(name, &before_by));
         add(&self.joined, joined.count());
@@ -74,18 +75,21 @@ fn by_name(view: &View) -> BTreeMap<&str, &Member> {
 /// Logs the differences between two views.
 pub(super) fn log_changes(before: &View, after: &View) {
     for member in after.members() {
-        let (name, address, state) = (&member.name, member.gossip, member.state);
+        let name = &member.name;
+        let address = member.gossip;
+        let state = member.state;
         match before.member(name) {
             None => tracing::info!(name, %address, %state, "member joined the cluster"),
-            Some(known) if known.generation != member.generation => {
+            Some(previous) if previous.generation != member.generation => {
                 tracing::info!(name, %address, %state, "cluster member restarted");
             }
-            Some(known) if known.state != state => {
+            Some(previous) if previous.state != state => {
                 tracing::info!(name, %state, "cluster member changed state");
             }
             Some(_) => {}
         }
     }
+
     for member in before.members() {
         let name = &member.name;
         if after.member(name).is_some() {
@@ -97,6 +101,7 @@ pub(super) fn log_changes(before: &View, after: &View) {
             tracing::info!(name, "member left the cluster")
         }
     }
+
     for name in after.conflicts() {
         if !before.conflicts().contains(name) {
             tracing::error!(
@@ -106,8 +111,14 @@ pub(super) fn log_changes(before: &View, after: &View) {
             );
         }
     }
-    let news = |is: fn(&View) -> bool| (!is(before) && is(after), is(before) && !is(after));
-    match news(View::is_minority) {
+
+    let transitions = |condition: fn(&View) -> bool| {
+        (
+            !condition(before) && condition(after),
+            condition(before) && !condition(after),
+        )
+    };
+    match transitions(View::is_minority) {
         (true, _) => tracing::error!(
             missing = after.missing().join(", "),
             "no quorum: this node sees half of the cluster or less, and continues with the \
@@ -116,12 +127,13 @@ pub(super) fn log_changes(before: &View, after: &View) {
         (_, true) => tracing::info!("quorum restored: this node sees most of the cluster again"),
         _ => {}
     }
-    if news(View::is_superseded).0 {
+    if transitions(View::is_superseded).0 {
         tracing::error!(
             "a newer process has this node's name, so this process no longer owns any targets or \
              streams; stop one of them or change --cluster.node-name"
         );
     }
+
     log_size(Some(before), after);
     let configurations = after.disagreeing_configurations();
     if !configurations.is_empty() && configurations != before.disagreeing_configurations() {

@@ -48,13 +48,14 @@ impl ClusterJoiner {
         if self.seeds.is_empty() {
             return std::future::pending().await;
         }
-        let (views, began) = (cluster.views(), Instant::now());
+        let views = cluster.views();
+        let start = Instant::now();
         loop {
             let pause = {
                 let view = views.borrow();
                 if view.members().count() < 2 {
                     ALONE_INTERVAL
-                } else if view.is_minority() || began.elapsed() < STARTUP_PERIOD {
+                } else if view.is_minority() || start.elapsed() < STARTUP_PERIOD {
                     UNSETTLED_INTERVAL
                 } else {
                     self.interval

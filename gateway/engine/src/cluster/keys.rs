@@ -56,16 +56,17 @@ mod tests {
 
     #[tokio::test]
     async fn key_file_errors_do_not_leak_its_content() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("keys");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("keys");
         let keys = ClusterKeys::File(path.clone());
         let missing = keys.read().await.unwrap_err().to_string();
         assert!(missing.contains("--cluster.key-file"), "{missing}");
+
         std::fs::write(&path, "hunter2").unwrap();
-        let wrong = keys.read().await.unwrap_err().to_string();
+        let invalid = keys.read().await.unwrap_err().to_string();
         assert!(
-            wrong.contains("keys") && !wrong.contains("hunter2"),
-            "{wrong}"
+            invalid.contains("keys") && !invalid.contains("hunter2"),
+            "{invalid}"
         );
         std::fs::write(&path, Key::generate().to_text()).unwrap();
         keys.read().await.unwrap();

@@ -40,9 +40,10 @@ struct MetricWriter<'a> {
 impl MetricWriter<'_> {
     fn write(&mut self, shared: &NodeState) -> fmt::Result {
         let view = shared.view();
-        let me = view.member(view.me()).map_or(State::Joining, |me| me.state);
-        let info = [(alloy_state(me), 1.0)];
+        let own_state = view.member(view.me()).map_or(State::Joining, |me| me.state);
+        let info = [(alloy_state(own_state), 1.0)];
         self.by_state("cluster_node_info", "The state of this node", &info)?;
+
         let count = |state| {
             view.members()
                 .filter(|member| member.state == state)
@@ -60,6 +61,7 @@ impl MetricWriter<'_> {
             "Number of live cluster members",
             alive as f64,
         )?;
+
         let owners = shared.owners().borrow().clone();
         self.gauge(
             "corten_cluster_ring_members",
@@ -72,6 +74,7 @@ impl MetricWriter<'_> {
             "Number of members that became unreachable without leaving",
             missing as f64,
         )?;
+
         self.gauge(
             "corten_cluster_pinned_keys",
             "Number of heavy targets and streams pinned to another member to balance the load",
@@ -83,11 +86,12 @@ impl MetricWriter<'_> {
             "Throughput of this node's shard in bytes per second",
             work as f64,
         )?;
-        let is = |what: bool| f64::from(u8::from(what));
+
+        let flag = |is_set: bool| f64::from(u8::from(is_set));
         self.gauge(
             "corten_cluster_withdrawn",
             "Whether this node has left the ring because it cannot serve its keys",
-            is(super::withdrawal::is_withdrawn(&view, view.me())),
+            flag(super::withdrawal::is_withdrawn(&view, view.me())),
         )?;
         let skews = shared.clock_skews().into_values();
         self.gauge(
@@ -98,18 +102,19 @@ impl MetricWriter<'_> {
         self.gauge(
             "corten_cluster_no_quorum",
             "Whether this node sees half of the known members or fewer",
-            is(view.is_minority()),
+            flag(view.is_minority()),
         )?;
         self.gauge(
             "corten_cluster_node_name_conflict",
             "Whether a newer process with this node's name has taken over its shard",
-            is(view.is_superseded()),
+            flag(view.is_superseded()),
         )?;
         self.gauge(
             "corten_cluster_config_mismatch",
             "Number of different configurations among active members, or 0 if all run the same",
             view.disagreeing_configurations().len() as f64,
         )?;
+
         self.gauge(
             "cluster_minimum_size",
             "Minimum cluster size set by --cluster.wait-for-size",
@@ -118,9 +123,10 @@ impl MetricWriter<'_> {
         self.gauge(
             "cluster_ready_for_traffic",
             "Whether the cluster has reached its minimum size or the wait has timed out",
-            is(shared.is_admitted()),
+            flag(shared.is_admitted()),
         )?;
         self.findings(&shared.findings())?;
+
         let events = &shared.events;
         let events = [
             ("node_conflict", &events.conflicts),
@@ -135,11 +141,12 @@ impl MetricWriter<'_> {
             "event",
             &events,
         )?;
+
         let gossip = shared.gossip();
         self.gauge(
             "corten_cluster_gossip_up",
             "Whether gossip is running on this node",
-            is(gossip.fault.is_none()),
+            flag(gossip.fault.is_none()),
         )?;
         self.gauge(
             "corten_cluster_gossip_digest_entries",
@@ -210,6 +217,7 @@ impl MetricWriter<'_> {
         ] {
             self.counter(name, help, count)?;
         }
+
         self.counters(
             "corten_cluster_dropped_datagrams",
             "Number of incoming gossip UDP packets dropped, by reason",

@@ -416,8 +416,10 @@ impl ClusterNode {
         let now = Instant::now();
         node.shared.audits(|audits| {
             let audit = audits.get(component);
-            let audit =
-                audit.map_or_else(|| OwnershipAudit::new(all, now), |audit| audit.of(all, now));
+            let audit = audit.map_or_else(
+                || OwnershipAudit::new(all, now),
+                |audit| audit.with_expected(all, now),
+            );
             audits.insert(component.to_owned(), audit);
         });
         node.shared.cluster.set_claim(component, Some(owned)).await;
@@ -601,7 +603,9 @@ impl NodeState {
     /// Updates admission and ownership from a view, and notifies components of a change. Returns
     /// whether there was one.
     async fn apply(&self, view: &Arc<View>) -> bool {
-        let admission = self.admission().next(self.wait, size(view), Instant::now());
+        let admission = self
+            .admission()
+            .next(self.wait, admitted_size(view), Instant::now());
         let before = std::mem::replace(
             &mut *self
                 .admission
@@ -610,20 +614,25 @@ impl NodeState {
             admission,
         );
         if before != admission {
-            log_admission(admission, size(view), self.wait);
+            log_admission(admission, admitted_size(view), self.wait);
         }
+
         // Most views differ only in the members' load, which changes no owner.
         let current = self.owners.borrow().clone();
         let active = ring_members(view).into_iter();
         if current.is_current(active, view.pins(), is_working(view, admission)) {
             return false;
         }
+
         let ring = build_ring(view).await;
-        if let Some(previous) = current.ring().and_then(|old| PreviousRing::of(old, &ring)) {
+        if let Some(previous) = current
+            .ring()
+            .and_then(|old| PreviousRing::if_changed(old, &ring))
+        {
             *self.previous() = Some(previous);
         }
         self.owners
-            .send_replace(Arc::new(owners(view, ring, admission)));
+            .send_replace(Arc::new(snapshot_owners(view, ring, admission)));
         true
     }
 }
@@ -635,7 +644,7 @@ impl fmt::Debug for NodeState {
 }
 
 /// The size that counts for `--cluster.wait-for-size`: all but joining members, as in Alloy.
-fn size(view: &View) -> usize {
+fn admitted_size(view: &View) -> usize {
     let counts =
         |member: &&Member| member.state != State::Joining || is_withdrawn(view, &member.name);
     view.members().filter(counts).count()
@@ -666,12 +675,12 @@ fn ring_members(view: &View) -> Vec<&str> {
         .collect()
 }
 
-fn owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {
+fn snapshot_owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {
     OwnershipSnapshot::member(view.me().to_owned(), ring, is_working(view, admission))
 }
 
 /// Applies each new view for as long as the node is a member.
-async fn follow(shared: Arc<NodeState>) {
+async fn follow_views(shared: Arc<NodeState>) {
     let mut views = shared.views.clone();
     let mut known = shared.view();
     log_size(None, &known);
@@ -683,7 +692,7 @@ async fn follow(shared: Arc<NodeState>) {
             changed = views.changed() => if changed.is_err() {
                 return;
             },
-            () = until(deadline) => {}
+            () = sleep_until_deadline(deadline) => {}
             () = sleep(AUDIT_INTERVAL) => {}
         }
         let view = views.borrow_and_update().clone();
@@ -698,7 +707,7 @@ async fn follow(shared: Arc<NodeState>) {
     }
 }
 
-async fn until(deadline: Option<Instant>) {
+async fn sleep_until_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,

@@ -81,19 +81,22 @@ impl OwnershipSnapshot {
     /// Leases this snapshot. Call it while the snapshot is borrowed from its channel, so that it
     /// cannot have been replaced already.
     pub fn lease(&self) -> OwnershipLease {
-        let _token = self.membership.as_ref().map(|it| it.leases.token());
+        let _token = self
+            .membership
+            .as_ref()
+            .map(|membership| membership.leases.token());
         OwnershipLease { _token }
     }
 
     pub(super) fn is_leased(&self) -> bool {
         let membership = self.membership.as_ref();
-        membership.is_some_and(|it| !it.leases.is_empty())
+        membership.is_some_and(|membership| !membership.leases.is_empty())
     }
 
     /// Whether the members have agreed on this ring.
     pub(super) fn is_agreed(&self) -> bool {
         let membership = self.membership.as_ref();
-        membership.is_none_or(|it| it.agreed.is_cancelled())
+        membership.is_none_or(|membership| membership.agreed.is_cancelled())
     }
 
     /// Waits until they have. This never happens if the snapshot is replaced first.
@@ -111,7 +114,9 @@ impl OwnershipSnapshot {
 
     /// A hash that is equal on nodes that compute the same owners.
     pub fn fingerprint(&self) -> u64 {
-        self.membership.as_ref().map_or(0, |it| it.fingerprint)
+        self.membership
+            .as_ref()
+            .map_or(0, |membership| membership.fingerprint)
     }
 
     /// Whether this snapshot is still valid for the given active members (sorted by name), pins and
@@ -135,7 +140,7 @@ impl OwnershipSnapshot {
 mod tests {
     use super::*;
 
-    fn member(me: &str, members: &[&str], is_working: bool) -> OwnershipSnapshot {
+    fn member_snapshot(me: &str, members: &[&str], is_working: bool) -> OwnershipSnapshot {
         let ring = Ring::new(members.iter().map(|name| (*name).to_owned()));
         OwnershipSnapshot::member(me.to_owned(), ring, is_working)
     }
@@ -143,8 +148,10 @@ mod tests {
     #[test]
     fn each_key_has_exactly_one_owner() {
         let names = ["a", "b", "c"];
-        let members: Vec<OwnershipSnapshot> =
-            names.iter().map(|me| member(me, &names, true)).collect();
+        let members: Vec<OwnershipSnapshot> = names
+            .iter()
+            .map(|me| member_snapshot(me, &names, true))
+            .collect();
         for number in 0..1000_u32 {
             let key = RingKey::of(&number.to_be_bytes());
             let owners = members.iter().filter(|owners| owners.has(key));
@@ -152,15 +159,16 @@ mod tests {
         }
         let key = RingKey::of(b"x");
         assert!(OwnershipSnapshot::alone().has(key));
-        assert!(!member("a", &["a"], false).has(key));
-        assert!(!member("a", &[], true).has(key));
-        assert!(!member("a", &["b"], true).has(key));
+        assert!(!member_snapshot("a", &["a"], false).has(key));
+        assert!(!member_snapshot("a", &[], true).has(key));
+        assert!(!member_snapshot("a", &["b"], true).has(key));
     }
 
     #[test]
     fn snapshot_is_stale_only_if_ownership_changes() {
-        let owners = member("a", &["b", "a"], true);
-        let (none, some) = (Pins::default(), "1\n0000000000000001, b".parse().unwrap());
+        let owners = member_snapshot("a", &["b", "a"], true);
+        let none = Pins::default();
+        let some = "1\n0000000000000001, b".parse().unwrap();
         assert!(owners.is_current(["a", "b"].into_iter(), &none, true));
         assert!(!owners.is_current(["a"].into_iter(), &none, true));
         assert!(!owners.is_current(["a", "b"].into_iter(), &some, true));

@@ -24,7 +24,7 @@ pub(super) struct PreviousRing {
 
 impl PreviousRing {
     /// Records a ring that `next` replaces. Returns `None` if it was empty or has the same members.
-    pub(super) fn of(ring: &Ring, next: &Ring) -> Option<Self> {
+    pub(super) fn if_changed(ring: &Ring, next: &Ring) -> Option<Self> {
         let is_change = !ring.members().is_empty() && ring.members() != next.members();
         is_change.then(|| Self {
             members: ring.members().to_vec(),
@@ -47,16 +47,18 @@ mod tests {
     #[test]
     fn previous_owner_is_retained() {
         let ring = |names: &[&str]| Ring::new(names.iter().map(|name| (*name).to_owned()));
-        let (none, two, three) = (ring(&[]), ring(&["a", "b"]), ring(&["a", "b", "c"]));
-        assert!(PreviousRing::of(&none, &two).is_none());
-        assert!(PreviousRing::of(&two, &two.clone()).is_none());
+        let none = ring(&[]);
+        let two = ring(&["a", "b"]);
+        let three = ring(&["a", "b", "c"]);
+        assert!(PreviousRing::if_changed(&none, &two).is_none());
+        assert!(PreviousRing::if_changed(&two, &two.clone()).is_none());
         let pins: Pins = "1\n0000000000000001, b".parse().unwrap();
         let pinned = two.clone().pinning(&pins);
         assert!(
-            PreviousRing::of(&two, &pinned).is_none(),
+            PreviousRing::if_changed(&two, &pinned).is_none(),
             "the members are unchanged"
         );
-        let previous = PreviousRing::of(&pinned, &three).unwrap();
+        let previous = PreviousRing::if_changed(&pinned, &three).unwrap();
         for number in 0..100_u32 {
             let key = RingKey::of(&number.to_be_bytes());
             let (owner, _) = previous.owner(key).unwrap();

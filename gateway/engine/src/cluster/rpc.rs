@@ -106,7 +106,7 @@ struct PeerChannel {
 #[derive(Debug)]
 struct PendingRequest {
     request: PeerRequest,
-    answer: oneshot::Sender<Result<PeerAck, PeerError>>,
+    reply: oneshot::Sender<Result<PeerAck, PeerError>>,
 }
 
 // === impl PeerClient ===
@@ -129,15 +129,16 @@ impl PeerClient {
         let queue = self
             .queue(member, &request)
             .map_err(PeerError::Unreachable)?;
-        let answer = queue.send(request);
-        match timeout(REQUEST_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => answer,
+
+        let response = queue.send(request);
+        match timeout(REQUEST_TIMEOUT, response).await {
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(PeerError::Unreachable(
                 "the request to the cluster member was aborted".to_owned(),
             )),
             Err(_) => {
-                let why = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
-                Err(PeerError::Unreachable(why))
+                let message = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
+                Err(PeerError::Unreachable(message))
             }
         }
     }
@@ -146,8 +147,9 @@ impl PeerClient {
         let view = self.views.borrow().clone();
         let member = view.member(name);
         let (address, certificate) = member
-            .and_then(endpoint)
+            .and_then(peer_endpoint)
             .ok_or_else(|| format!("member {name} has no known peer address"))?;
+
         let mut connections = self
             .connections
             .lock()
@@ -165,6 +167,7 @@ impl PeerClient {
             connections.retain(|name, _| view.member(name).is_some());
             connections.insert(name.to_owned(), connection);
         }
+
         let connection = connections
             .get_mut(name)
             .ok_or("the connection to the cluster member was removed")?;
@@ -178,7 +181,7 @@ impl PeerClient {
     ) -> Result<GrpcChannel, String> {
         let tls = self
             .identity
-            .client(Arc::new(move |shown| shown == certificate))
+            .client(Arc::new(move |presented| presented == certificate))
             .map_err(|error| error.to_string())?;
         let destination: Uri = format!("https://{address}")
             .parse()
@@ -229,13 +232,13 @@ impl PeerChannel {
         self: Arc<Self>,
         request: PeerRequest,
     ) -> oneshot::Receiver<Result<PeerAck, PeerError>> {
-        let (answer, answered) = oneshot::channel();
-        if self.batcher.add(PendingRequest { request, answer }) {
+        let (reply, response) = oneshot::channel();
+        if self.batcher.add(PendingRequest { request, reply }) {
             // In a separate task, because the batch holds other callers' requests and this caller
             // may be cancelled.
             tokio::spawn(async move { self.send_batches().await });
         }
-        answered
+        response
     }
 
     /// Sends batches until the queue is empty.
@@ -243,16 +246,16 @@ impl PeerChannel {
         let mut has_more = true;
         while has_more {
             let batch = self.batcher.next_batch().await;
-            let (requests, responses): (Vec<_>, Vec<_>) = batch
+            let (requests, replies): (Vec<_>, Vec<_>) = batch
                 .into_iter()
-                .map(|waiting| (waiting.request, waiting.answer))
+                .map(|pending| (pending.request, pending.reply))
                 .unzip();
             let results = self.call(requests).await;
             // Before the responses, or a client's next request would count as concurrent.
-            has_more = self.batcher.end_call(responses.len());
-            for (answer, result) in responses.into_iter().zip(results) {
+            has_more = self.batcher.end_call(replies.len());
+            for (reply, result) in replies.into_iter().zip(results) {
                 // A caller that stopped waiting has rerouted its data.
-                let _ = answer.send(result);
+                let _ = reply.send(result);
             }
         }
     }
@@ -263,15 +266,16 @@ impl PeerChannel {
         if count == 0 {
             return Vec::new();
         }
+
         let call = OutgoingCall {
             path: PathAndQuery::from_static(METHOD),
             codec: Codec::Identity,
-            message: wire::encode(requests),
+            message: wire::encode_requests(requests),
             headers: HeaderMap::new(),
             timeout: REQUEST_TIMEOUT,
         };
-        let not_taken = match self.channel.unary(call).await {
-            Ok(answer) => match wire::decode_responses(answer, count) {
+        let error = match self.channel.unary(call).await {
+            Ok(response) => match wire::decode_responses(response, count) {
                 Some(results) => {
                     let results = results.into_iter();
                     return results
@@ -280,10 +284,10 @@ impl PeerChannel {
                 }
                 None => PeerError::Unreachable("failed to decode the peer's response".to_owned()),
             },
-            Err(CallError::NoAnswer(why)) => PeerError::Unreachable(why.to_string()),
+            Err(CallError::NoAnswer(cause)) => PeerError::Unreachable(cause.to_string()),
             Err(CallError::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
         };
-        vec![Err(not_taken); count]
+        vec![Err(error); count]
     }
 }
 
@@ -293,12 +297,12 @@ impl Batchable for PendingRequest {
     }
 
     fn is_cancelled(&self) -> bool {
-        self.answer.is_closed()
+        self.reply.is_closed()
     }
 }
 
 /// A member's peer address and certificate fingerprint.
-fn endpoint(member: &Member) -> Option<(SocketAddr, CertificateFingerprint)> {
+fn peer_endpoint(member: &Member) -> Option<(SocketAddr, CertificateFingerprint)> {
     Some((member.peer?, CertificateFingerprint(member.certificate?)))
 }
 
@@ -310,10 +314,10 @@ pub(super) async fn serve(
     service: PeerServer,
     stop: CancellationToken,
 ) -> Result<(), ComponentError> {
-    let tls = identity.server(Arc::new(move |shown| {
+    let tls = identity.server(Arc::new(move |presented| {
         let view = views.borrow();
         view.members()
-            .any(|member| member.certificate == Some(shown.0))
+            .any(|member| member.certificate == Some(presented.0))
     }))?;
     let server = ServerConfig {
         limits: ServerLimits {
@@ -362,7 +366,7 @@ impl PeerServer {
         body: PacedBodyReader<&mut CallBody>,
     ) -> Result<Vec<Result<PeerAck, Refusal>>, Refusal> {
         let (bytes, reservation) = self.read(body).await?;
-        let requests = wire::decode(bytes)?.into_iter();
+        let requests = wire::decode_requests(bytes)?.into_iter();
         let tasks = requests.map(|request| {
             let reservation = reservation.clone();
             async move {
@@ -423,7 +427,7 @@ mod tests {
         }
     }
 
-    fn request(tenant: &str) -> PeerRequest {
+    fn peer_request(tenant: &str) -> PeerRequest {
         PeerRequest {
             component: "receiver".to_owned(),
             signal: Signal::Logs,
@@ -435,7 +439,7 @@ mod tests {
         }
     }
 
-    async fn connect(handlers: PeerHandlers) -> (PeerConnection, ListenerRegistry) {
+    async fn connect_peer(handlers: PeerHandlers) -> (PeerConnection, ListenerRegistry) {
         let listeners = ListenerRegistry::new(&MetricsRegistry::default());
         let any_port = ListenAddress::Tcp("127.0.0.1:0".to_owned());
         let listener = listeners.open(&any_port).await.unwrap();
@@ -468,20 +472,23 @@ mod tests {
     async fn blocked_tenant_does_not_delay_another() {
         let handlers = PeerHandlers::default();
         let _guard = handlers.open("receiver", Arc::new(BlockingHandler));
-        let (mut connection, _listeners) = connect(handlers).await;
-        let [_blocked, quiet] = ["blocked", "quiet"]
-            .map(|tenant| connection.queue(&request(tenant)).send(request(tenant)));
+        let (mut connection, _listeners) = connect_peer(handlers).await;
+        let [_blocked, quiet] = ["blocked", "quiet"].map(|tenant| {
+            connection
+                .queue(&peer_request(tenant))
+                .send(peer_request(tenant))
+        });
         assert_eq!(quiet.await.unwrap().unwrap(), PeerAck::default());
     }
 
     #[tokio::test]
     async fn only_idle_queues_are_removed() {
-        let (mut connection, _listeners) = connect(PeerHandlers::default()).await;
-        let busy = connection.queue(&request("busy"));
+        let (mut connection, _listeners) = connect_peer(PeerHandlers::default()).await;
+        let busy = connection.queue(&peer_request("busy"));
         for tenant in 0..10 * QUEUES_KEPT {
-            connection.queue(&request(&tenant.to_string()));
+            connection.queue(&peer_request(&tenant.to_string()));
         }
         assert!(connection.queues.len() <= 4 * QUEUES_KEPT);
-        assert!(Arc::ptr_eq(&busy, &connection.queue(&request("busy"))));
+        assert!(Arc::ptr_eq(&busy, &connection.queue(&peer_request("busy"))));
     }
 }

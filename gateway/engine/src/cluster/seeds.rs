@@ -75,7 +75,7 @@ impl JoinAddresses {
         port: u16,
     ) -> Result<Self, JoinAddressError> {
         let list = list.into_iter().map(str::trim);
-        let seeds = list.filter(|text| !text.is_empty()).map(seed);
+        let seeds = list.filter(|text| !text.is_empty()).map(parse_seed);
         Ok(Self {
             seeds: seeds.collect::<Result<_, _>>()?,
             port,
@@ -95,7 +95,7 @@ impl JoinAddresses {
         for seed in &self.seeds {
             let looked = match seed {
                 JoinAddress::File(path) => self.in_file(path, &mut errors).await,
-                seed => self.of(seed).await,
+                seed => self.resolve_seed(seed).await,
             };
             match looked {
                 Ok(addresses) => found.extend(addresses),
@@ -105,16 +105,18 @@ impl JoinAddresses {
         (found.into_iter().collect(), errors)
     }
 
-    async fn of(&self, seed: &JoinAddress) -> Result<Vec<SocketAddr>, String> {
+    async fn resolve_seed(&self, seed: &JoinAddress) -> Result<Vec<SocketAddr>, String> {
         match seed {
             JoinAddress::Any(host, port) => {
-                match addresses(host, port.unwrap_or(self.port)).await {
-                    Err(error) if port.is_none() => services(host).await.map_err(|_| error),
+                match look_up_host(host, port.unwrap_or(self.port)).await {
+                    Err(error) if port.is_none() => look_up_srv(host).await.map_err(|_| error),
                     found => found,
                 }
             }
-            JoinAddress::Addresses(host, port) => addresses(host, port.unwrap_or(self.port)).await,
-            JoinAddress::Services(name) => services(name).await,
+            JoinAddress::Addresses(host, port) => {
+                look_up_host(host, port.unwrap_or(self.port)).await
+            }
+            JoinAddress::Services(name) => look_up_srv(name).await,
             JoinAddress::File(path) => Err(format!(
                 "cannot include {} from another address file",
                 path.display()
@@ -127,8 +129,12 @@ impl JoinAddresses {
         path: &PathBuf,
         errors: &mut Vec<String>,
     ) -> Result<Vec<SocketAddr>, String> {
-        let failed =
-            |why: String| format!("cannot read join addresses from {}: {why}", path.display());
+        let failed = |cause: String| {
+            format!(
+                "cannot read join addresses from {}: {cause}",
+                path.display()
+            )
+        };
         let meta = tokio::fs::metadata(path).await;
         let bytes = meta.map_err(|error| failed(error.to_string()))?.len();
         if bytes > FILE_BYTES_MAX {
@@ -136,13 +142,14 @@ impl JoinAddresses {
                 "the file is larger than {FILE_BYTES_MAX} bytes"
             )));
         }
+
         let text = tokio::fs::read_to_string(path).await;
         let text = text.map_err(|error| failed(error.to_string()))?;
         let mut found = Vec::new();
         let lines = text.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let looked = match seed(line) {
-                Ok(seed) => self.of(&seed).await,
+            let looked = match parse_seed(line) {
+                Ok(seed) => self.resolve_seed(&seed).await,
                 Err(error) => Err(error.to_string()),
             };
             match looked {
@@ -154,21 +161,21 @@ impl JoinAddresses {
     }
 }
 
-fn seed(text: &str) -> Result<JoinAddress, JoinAddressError> {
+fn parse_seed(text: &str) -> Result<JoinAddress, JoinAddressError> {
     let (prefix, rest) = text.split_once('+').unwrap_or(("", text));
     if rest.is_empty() {
         return Err(JoinAddressError::NoHost(text.to_owned()));
     }
     Ok(match prefix {
         "" => {
-            let (host, port) = split(rest)?;
+            let (host, port) = split_port(rest)?;
             JoinAddress::Any(host, port)
         }
         "dns" => {
-            let (host, port) = split(rest)?;
+            let (host, port) = split_port(rest)?;
             JoinAddress::Addresses(host, port)
         }
-        "dnssrv" | "dnssrvnoa" => JoinAddress::Services(split(rest)?.0),
+        "dnssrv" | "dnssrvnoa" => JoinAddress::Services(split_port(rest)?.0),
         "file" => JoinAddress::File(rest.into()),
         other => {
             return Err(JoinAddressError::UnknownPrefix {
@@ -180,7 +187,7 @@ fn seed(text: &str) -> Result<JoinAddress, JoinAddressError> {
 }
 
 /// Splits off the port. An IPv6 address with a port must be in brackets.
-fn split(text: &str) -> Result<(String, Option<u16>), JoinAddressError> {
+fn split_port(text: &str) -> Result<(String, Option<u16>), JoinAddressError> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok((address.ip().to_string(), Some(address.port())));
     }
@@ -202,8 +209,8 @@ fn split(text: &str) -> Result<(String, Option<u16>), JoinAddressError> {
     }
 }
 
-async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-    let failed = |why: &dyn std::fmt::Display| format!("cannot look up {host}: {why}");
+async fn look_up_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    let failed = |cause: &dyn std::fmt::Display| format!("cannot look up {host}: {cause}");
     let lookup = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port)));
     match lookup.await {
         Ok(Ok(found)) => Ok(found.collect()),
@@ -212,15 +219,15 @@ async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
-async fn services(name: &str) -> Result<Vec<SocketAddr>, String> {
-    let failed = |why: &dyn std::fmt::Display| format!("cannot look up SRV {name}: {why}");
+async fn look_up_srv(name: &str) -> Result<Vec<SocketAddr>, String> {
+    let failed = |cause: &dyn std::fmt::Display| format!("cannot look up SRV {name}: {cause}");
     let lookup = timeout(LOOKUP_TIMEOUT, net::services(name)).await;
     let services = lookup
         .map_err(|_| failed(&format!("timed out after {LOOKUP_TIMEOUT:?}")))?
         .map_err(|error| failed(&error))?;
     let mut found = Vec::new();
     for (host, port) in services {
-        found.extend(addresses(&host, port).await?);
+        found.extend(look_up_host(&host, port).await?);
     }
     Ok(found)
 }
@@ -229,15 +236,16 @@ async fn services(name: &str) -> Result<Vec<SocketAddr>, String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<JoinAddresses, JoinAddressError> {
+    fn parse_addresses(text: &str) -> Result<JoinAddresses, JoinAddressError> {
         JoinAddresses::parse(text.split(','), 12345)
     }
 
     #[test]
     fn parses_alloy_address_forms() {
         let any = |host: &str, port| JoinAddress::Any(host.to_owned(), port);
-        let seeds =
-            parse("a, b:7946,10.0.0.1,[::1]:7946,::1,dns+c:1,dnssrv+_x._udp.d,file+/etc/m,");
+        let seeds = parse_addresses(
+            "a, b:7946,10.0.0.1,[::1]:7946,::1,dns+c:1,dnssrv+_x._udp.d,file+/etc/m,",
+        );
         assert_eq!(
             seeds.unwrap().seeds,
             [
@@ -251,16 +259,16 @@ mod tests {
                 JoinAddress::File("/etc/m".into()),
             ]
         );
-        assert!(parse("").unwrap().is_empty());
-        for wrong in ["k8s+x", "dns+", "a:http", "a:b:c"] {
-            parse(wrong).unwrap_err();
+        assert!(parse_addresses("").unwrap().is_empty());
+        for invalid in ["k8s+x", "dns+", "a:http", "a:b:c"] {
+            parse_addresses(invalid).unwrap_err();
         }
     }
 
     #[tokio::test]
     async fn address_file_is_reread_and_invalid_lines_are_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("members");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("members");
         let seeds = JoinAddresses::parse([&*format!("file+{}", path.display())], 12345).unwrap();
         let (found, errors) = seeds.resolve().await;
         assert!(found.is_empty() && errors.len() == 1, "{errors:?}");

@@ -76,7 +76,7 @@ pub struct ClusterStatus {
 }
 
 impl PeerStatus {
-    pub(super) fn of(member: &Member, me: &str) -> Self {
+    pub(super) fn from_member(member: &Member, me: &str) -> Self {
         Self {
             name: member.name.clone(),
             addr: member.gossip.to_string(),
@@ -145,7 +145,7 @@ impl ClusterStatus {
             pinned: view.pins().len(),
             peers: view
                 .members()
-                .map(|member| PeerStatus::of(member, view.me()))
+                .map(|member| PeerStatus::from_member(member, view.me()))
                 .collect(),
         }
     }

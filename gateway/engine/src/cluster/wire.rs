@@ -114,7 +114,7 @@ struct WireResponse {
 }
 
 /// Encodes a batch as a list of buffers, without copying the bodies.
-pub(super) fn encode(requests: Vec<PeerRequest>) -> Vec<Bytes> {
+pub(super) fn encode_requests(requests: Vec<PeerRequest>) -> Vec<Bytes> {
     let parts = |request: PeerRequest| {
         let (start, body) = request.encode();
         let mut head = Vec::with_capacity(HEAD_BYTES);
@@ -131,13 +131,13 @@ pub(super) fn encode(requests: Vec<PeerRequest>) -> Vec<Bytes> {
 /// # Errors
 ///
 /// If the batch itself is malformed.
-pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
-    let batch = WireBatch::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+pub(super) fn decode_requests(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
+    let batch = WireBatch::decode(bytes).map_err(|error| decode_refusal(error.to_string()))?;
     Ok(batch.requests.into_iter().map(PeerRequest::read).collect())
 }
 
-fn unreadable(why: String) -> Refusal {
-    let message = format!("failed to decode the peer request: {why}");
+fn decode_refusal(cause: String) -> Refusal {
+    let message = format!("failed to decode the peer request: {cause}");
     Refusal::unavailable("peer", message)
 }
 
@@ -175,9 +175,9 @@ impl PeerRequest {
             signal: wire
                 .signal
                 .parse()
-                .map_err(|error| unreadable(format!("{error}")))?,
+                .map_err(|error| decode_refusal(format!("{error}")))?,
             tenant: Tenant::new(&wire.local_tenant.unwrap_or(wire.tenant))
-                .map_err(|error| unreadable(error.to_string()))?,
+                .map_err(|error| decode_refusal(error.to_string()))?,
             metadata: RequestMetadata::new(pairs.map(|header| (header.name, header.value))),
             client: wire.client.parse().ok(),
             ring: wire.ring,
@@ -205,9 +205,9 @@ pub(super) fn decode_responses(
 impl From<Result<PeerAck, Refusal>> for WireResponse {
     fn from(result: Result<PeerAck, Refusal>) -> Self {
         match result {
-            Ok(taken) => Self {
-                rejected: taken.rejected,
-                message: taken.message.unwrap_or_default(),
+            Ok(ack) => Self {
+                rejected: ack.rejected,
+                message: ack.message.unwrap_or_default(),
                 ..Self::default()
             },
             Err(refusal) => {
@@ -215,7 +215,8 @@ impl From<Result<PeerAck, Refusal>> for WireResponse {
                 Self {
                     message: status.message().to_owned(),
                     code: status.code().into(),
-                    retry_after_milliseconds: delay(&status).map(|delay| delay.as_millis() as u64),
+                    retry_after_milliseconds: requested_delay(&status)
+                        .map(|delay| delay.as_millis() as u64),
                     ..Self::default()
                 }
             }
@@ -232,22 +233,22 @@ impl WireResponse {
             });
         }
         let delay = self.retry_after_milliseconds.map(Duration::from_millis);
-        Err(refusal(self.code.into(), &self.message, delay))
+        Err(refusal_from_code(self.code.into(), &self.message, delay))
     }
 }
 
-fn delay(status: &Status) -> Option<Duration> {
+fn requested_delay(status: &Status) -> Option<Duration> {
     status.get_details_retry_info()?.retry_delay
 }
 
 /// Converts the status of a failed call into a refusal for the client.
 pub(super) fn refusal_of(status: &Status) -> Refusal {
-    refusal(status.code(), status.message(), delay(status))
+    refusal_from_code(status.code(), status.message(), requested_delay(status))
 }
 
 /// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
 /// from an intermediary and are retryable.
-fn refusal(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
+fn refusal_from_code(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
     let retry_after = delay.unwrap_or(Refusal::RETRY_AFTER);
     let kind = match (code, delay) {
         (Code::InvalidArgument, _) => RefusalKind::Invalid,
@@ -267,7 +268,7 @@ fn refusal(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
 mod tests {
     use super::*;
 
-    fn request(tenant: &str, body: &'static [u8]) -> PeerRequest {
+    fn peer_request(tenant: &str, body: &'static [u8]) -> PeerRequest {
         PeerRequest {
             component: "otelcol.receiver.otlp.default".to_owned(),
             signal: Signal::Traces,
@@ -282,28 +283,28 @@ mod tests {
     #[test]
     fn requests_round_trip() {
         let sent = [
-            request("a", b"request"),
-            request("", b""),
-            request("(local)b", b"other"),
+            peer_request("a", b"request"),
+            peer_request("", b""),
+            peer_request("(local)b", b"other"),
         ];
         for batch in [&sent[..1], &sent[..]] {
-            let read = decode(encode(batch.to_vec()).concat().into()).unwrap();
-            let read: Vec<PeerRequest> = read.into_iter().map(Result::unwrap).collect();
-            assert_eq!(format!("{read:?}"), format!("{batch:?}"));
+            let decoded = decode_requests(encode_requests(batch.to_vec()).concat().into()).unwrap();
+            let decoded: Vec<PeerRequest> = decoded.into_iter().map(Result::unwrap).collect();
+            assert_eq!(format!("{decoded:?}"), format!("{batch:?}"));
         }
-        decode(Bytes::from_static(b"\xff")).unwrap_err();
-        for wrong in [
+        decode_requests(Bytes::from_static(b"\xff")).unwrap_err();
+        for malformed in [
             &b"\x0a\x07\x12\x05other"[..],
             b"\x0a\x0c\x12\x06traces\x1a\x02\x0a\x0a",
         ] {
-            let read = decode(Bytes::copy_from_slice(wrong)).unwrap();
-            assert!(matches!(&read[..], [Err(_)]), "{read:?}");
+            let decoded = decode_requests(Bytes::copy_from_slice(malformed)).unwrap();
+            assert!(matches!(&decoded[..], [Err(_)]), "{decoded:?}");
         }
     }
 
     #[test]
     fn older_version_reads_a_local_tenant_without_its_mark() {
-        let encoded = encode(vec![request("(local)bob", b"")]).concat();
+        let encoded = encode_requests(vec![peer_request("(local)bob", b"")]).concat();
         assert_eq!(
             WireBatch::decode(&*encoded).unwrap().requests[0].tenant,
             "bob"
@@ -312,7 +313,7 @@ mod tests {
 
     #[test]
     fn each_request_has_its_own_response() {
-        let taken = PeerAck {
+        let ack = PeerAck {
             rejected: 2,
             message: Some("why".to_owned()),
         };
@@ -331,17 +332,19 @@ mod tests {
                 message: "no".into(),
             })
         };
-        let mut results = vec![Ok(taken.clone()), Ok(PeerAck::default())];
+
+        let mut results = vec![Ok(ack.clone()), Ok(PeerAck::default())];
         results.extend(kinds.map(refused));
         let count = results.len();
         let bytes = encode_responses(results);
         assert_eq!(decode_responses(bytes.clone(), count + 1), None);
-        let read = decode_responses(bytes, count).unwrap();
-        assert_eq!(read[..2], [Ok(taken), Ok(PeerAck::default())]);
-        let read: Vec<RefusalKind> = read
+
+        let decoded = decode_responses(bytes, count).unwrap();
+        assert_eq!(decoded[..2], [Ok(ack), Ok(PeerAck::default())]);
+        let decoded: Vec<RefusalKind> = decoded
             .into_iter()
             .filter_map(|result| Some(result.err()?.kind))
             .collect();
-        assert_eq!(read, kinds);
+        assert_eq!(decoded, kinds);
     }
 }

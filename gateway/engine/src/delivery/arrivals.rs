@@ -27,11 +27,11 @@ impl DeliveryCounter {
 
     /// Counts all items as delivered.
     pub(super) fn delivered(&self, signal: Signal, tenant: &Tenant, items: u64) {
-        self.partly(signal, tenant, items, 0, "");
+        self.partly_delivered(signal, tenant, items, 0, "");
     }
 
     /// Counts `dropped` items as dropped, and the rest as delivered.
-    pub(super) fn partly(
+    pub(super) fn partly_delivered(
         &self,
         signal: Signal,
         tenant: &Tenant,

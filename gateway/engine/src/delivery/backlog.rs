@@ -115,10 +115,13 @@ impl InputBacklog {
             .queues()
             .register_backlog(self.ctx.id().clone());
         self.open_leftovers().await?;
+
         let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
-        let failed = |error: JoinError| ComponentError::from(error).context("a worker failed");
+        let worker_error =
+            |error: JoinError| ComponentError::from(error).context("a worker failed");
+
         loop {
             for (key, queue) in self.lock().iter() {
                 if !running.contains_key(key) {
@@ -129,6 +132,7 @@ impl InputBacklog {
                     workers.spawn(work.map_ok(|()| key));
                 }
             }
+
             // A queue that was opened just before the stop has a worker now, which flushes it.
             if stop.is_cancelled() {
                 break;
@@ -137,7 +141,7 @@ impl InputBacklog {
                 biased;
                 () = stop.cancelled() => {}
                 Some(ended) = workers.join_next() => {
-                    let key = ended.map_err(failed)??;
+                    let key = ended.map_err(worker_error)??;
                     if running.get(&key).is_some_and(|worker| worker.is_idle) {
                         running.remove(&key);
                         self.retire(&key).await;
@@ -156,8 +160,9 @@ impl InputBacklog {
                 () = rescan.notified() => self.open_leftovers().await?,
             }
         }
+
         while let Some(ended) = workers.join_next().await {
-            ended.map_err(failed)??;
+            ended.map_err(worker_error)??;
         }
         Ok(())
     }
@@ -204,7 +209,8 @@ impl InputBacklog {
         for stats in queues {
             let tenant = QueueKey::journal_tenant(&stats.name, self.ctx.id());
             if tenant.is_some_and(|tenant| !in_use.contains(tenant)) {
-                let (wal, name) = (self.ctx.services().wal().clone(), stats.name.clone());
+                let wal = self.ctx.services().wal().clone();
+                let name = stats.name.clone();
                 // The next rescan retries after a failure.
                 let _ = wal::spawn_blocking(move || wal.remove_queue(&name)).await;
             }
@@ -217,11 +223,11 @@ impl InputBacklog {
             return Ok(queue.clone());
         }
         let _opening = self.opening.read().await;
-        let log = self.ctx.services().wal().clone();
+        let wal = self.ctx.services().wal().clone();
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
         let opened = wal::spawn_blocking(move || {
-            let queue = log.queue(&name, wal::QueueLimits::default())?;
+            let queue = wal.queue(&name, wal::QueueLimits::default())?;
             queue.join_pool(wal::Pool::Staging).map(|()| queue)
         });
         let queue = opened.await.unwrap_or(Err(wal::Error::Closed))?;
@@ -241,7 +247,8 @@ impl InputBacklog {
         // Stored uncompressed, because the worker reads it more than once.
         let plain = batch.payload.otlp()?.bytes();
         let plain = plain.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let (signal, items) = (batch.signal(), batch.items());
+        let signal = batch.signal();
+        let items = batch.items();
         self.stage_as(signal, &batch.context, plain, items).await
     }
 
@@ -294,7 +301,8 @@ impl InputBacklog {
     /// # Errors
     /// If there are too many tenants, or the queue cannot be opened.
     pub async fn stage_as_it_came(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
-        let (context, frame) = (&batch.context, batch.payload.otlp()?.frame());
+        let context = &batch.context;
+        let frame = batch.payload.otlp()?.frame();
         let record = record::encode(frame, batch.items(), &context.metadata, context);
         self.stage_record(batch.signal(), &context.tenant, record)
             .await
@@ -386,8 +394,8 @@ impl InputBacklog {
             tenant: tenant.clone(),
         };
         let queue = self.lock().get(&key).cloned();
-        let log = self.ctx.services().wal();
-        let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueueLocation::First));
+        let wal = self.ctx.services().wal();
+        let find = || wal.find_queue(&key.queue_name(self.ctx.id(), QueueLocation::First));
         queue
             .or_else(find)
             .is_some_and(|queue| queue.pending_records() > 0)

@@ -24,7 +24,7 @@ use http::{HeaderMap, StatusCode, header};
 use protos::{response::PartialSuccess, status};
 use tonic::Code;
 
-use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::words};
+use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::sanitize_message};
 use crate::{batch::Signal, net::client::RESPONSE_BYTES_MAX};
 use model::{ErrorMeaning, find_error};
 use rejections::without_label_values;
@@ -65,15 +65,17 @@ const CANCELED: u16 = 499;
 pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) -> DeliveryVerdict {
     let signal: Signal = signal.into();
     let status = match result {
-        Ok(message) => return success(signal, PartialSuccess::decode(message).unwrap_or_default()),
+        Ok(message) => {
+            return classify_success(signal, PartialSuccess::decode(message).unwrap_or_default());
+        }
         Err(status) => status,
     };
     let message = format!(
         "gRPC status {:?}: {}",
         status.code(),
-        words(status.message())
+        sanitize_message(status.message())
     );
-    let words = words(&without_label_values(status.message()));
+    let error_text = sanitize_message(&without_label_values(status.message()));
     let details = status::Status::decode(status.details()).unwrap_or_default();
     let after = details.delay().map(|delay| delay.min(RETRY_AFTER_MAX));
     let error = status.message();
@@ -85,8 +87,8 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
     }
 
     match status.code() {
-        _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
-        Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&words) => {
+        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
+        Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&error_text) => {
             DeliveryVerdict::TooLarge { message }
         }
         Code::Unknown | Code::Internal | Code::Unavailable if is_internal_size_error(error) => {
@@ -129,7 +131,7 @@ fn unknown_rejection(reason: &'static str, message: String, error: &str) -> Deli
     DeliveryVerdict::Refused(Rejection {
         reason,
         message,
-        said: error.to_owned(),
+        full_message: error.to_owned(),
         ..Rejection::default()
     })
 }
@@ -169,9 +171,9 @@ fn http_failure(
     error: &str,
     meaning: Option<ErrorMeaning>,
 ) -> DeliveryVerdict {
-    let message = match words(error).as_str() {
+    let message = match sanitize_message(error).as_str() {
         "" => format!("HTTP status {status}"),
-        words => format!("HTTP status {status}: {words}"),
+        error_text => format!("HTTP status {status}: {error_text}"),
     };
     let after = retry_after(headers, SystemTime::now());
     // A proxy's error page is not a response of the backend, whatever it contains.
@@ -179,13 +181,13 @@ fn http_failure(
         return meaning.to_verdict(after, message, error);
     }
 
-    let words = words(&without_label_values(error));
+    let error_text = sanitize_message(&without_label_values(error));
     match status.as_u16() {
-        _ if words.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
+        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
         loki::BLOCKED => ErrorMeaning::Blocked.to_verdict(after, message, error),
         413 => DeliveryVerdict::TooLarge { message },
-        400 if is_size(&words) => DeliveryVerdict::TooLarge { message },
-        429 if after.is_none() && is_size(&words) => DeliveryVerdict::TooLarge { message },
+        400 if is_size(&error_text) => DeliveryVerdict::TooLarge { message },
+        429 if after.is_none() && is_size(&error_text) => DeliveryVerdict::TooLarge { message },
         500 | 503 if is_internal_size_error(error) => DeliveryVerdict::TooLarge { message },
         408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
         503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
@@ -235,7 +237,7 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
         },
         _ => None,
     };
-    success(signal, partial.unwrap_or_default())
+    classify_success(signal, partial.unwrap_or_default())
 }
 
 /// Whether a response is a web page, such as a login page that returns 200 for every request. The
@@ -246,8 +248,8 @@ fn is_page(headers: &HeaderMap, body: &[u8]) -> bool {
     content_type(headers).starts_with("text/html") && (has(b"<html") || has(b"<!doctype"))
 }
 
-fn success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
-    let message = words(&partial.message);
+fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
+    let message = sanitize_message(&partial.message);
     match u64::try_from(partial.rejected) {
         Ok(rejected) if rejected > 0 => DeliveryVerdict::Partial { rejected, message },
         _ if message.is_empty() => DeliveryVerdict::Delivered,
@@ -272,12 +274,12 @@ fn success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
 /// The error message in an HTTP body, which is a `Status` or text. Loki sends a `Status` as
 /// `application/octet-stream`.
 fn http_error_message(headers: &HeaderMap, body: &[u8]) -> String {
-    let said = match content_type(headers) {
+    let decoded = match content_type(headers) {
         "application/x-protobuf" | "application/octet-stream" => status::Status::decode(body).ok(),
         "application/json" => status::Status::decode_json(body).ok(),
         _ => None,
     };
-    match said {
+    match decoded {
         Some(status) if !status.message.is_empty() => status.message,
         _ => String::from_utf8_lossy(&body[..body.len().min(ERROR_BYTES_MAX)]).into_owned(),
     }
@@ -299,9 +301,9 @@ fn is_internal_size_error(error: &str) -> bool {
     error.contains("message larger than max") || error.contains("decompression larger than max")
 }
 
-fn is_size(words: &str) -> bool {
-    let words = without_label_values(words).to_ascii_lowercase();
-    TOO_LARGE_WORDS.iter().any(|text| words.contains(text))
+fn is_size(message: &str) -> bool {
+    let message = without_label_values(message).to_ascii_lowercase();
+    TOO_LARGE_WORDS.iter().any(|text| message.contains(text))
 }
 
 /// Parses `Retry-After` as seconds or a date, clamped to [0, 1 h]. Other values are ignored.
@@ -329,7 +331,7 @@ mod tests {
     use super::{rejections::ValidItemsOutcome, *};
     use crate::delivery::dead_letter::WORDS_BYTES_MAX;
 
-    fn name(verdict: &DeliveryVerdict) -> &'static str {
+    fn verdict_name(verdict: &DeliveryVerdict) -> &'static str {
         match verdict {
             DeliveryVerdict::Delivered => "delivered",
             DeliveryVerdict::Partial { .. } => "partial",
@@ -404,7 +406,7 @@ mod tests {
         ] {
             let status = tonic::Status::new(code, text);
             assert_eq!(
-                name(&grpc(Signal::Traces, Err(&status))),
+                verdict_name(&grpc(Signal::Traces, Err(&status))),
                 verdict,
                 "{code:?} {text}"
             );
@@ -427,14 +429,21 @@ mod tests {
                             traces limit (local: 10000 global: 0 actual local: 10000) exceeded";
         const LARGE: &str = "TRACE_TOO_LARGE: max size of trace (5000000) exceeded while adding 42 \
                              bytes to trace 1 for tenant a";
-        let later = Some(Duration::from_secs(5));
+
+        let retry_delay = Some(Duration::from_secs(5));
         for (code, text, delay, http_status, verdict) in [
-            (Code::ResourceExhausted, RATE, later, 429, "retry"),
+            (Code::ResourceExhausted, RATE, retry_delay, 429, "retry"),
             // With `retry_info_enabled: false`.
             (Code::ResourceExhausted, RATE, None, 429, "retry"),
-            (Code::ResourceExhausted, BURST, later, 429, "too large"),
+            (
+                Code::ResourceExhausted,
+                BURST,
+                retry_delay,
+                429,
+                "too large",
+            ),
             (Code::ResourceExhausted, BURST, None, 429, "too large"),
-            (Code::ResourceExhausted, NO_BURST, later, 429, "retry"),
+            (Code::ResourceExhausted, NO_BURST, retry_delay, 429, "retry"),
             (Code::FailedPrecondition, LIVE, None, 500, "retry"),
             (Code::FailedPrecondition, LARGE, None, 500, "refused"),
             (
@@ -454,21 +463,23 @@ mod tests {
             // A multi-tenant Tempo without the X-Scope-OrgID header.
             (Code::Unavailable, "no org id", None, 503, "pause"),
         ] {
-            let mut said = status::Status::new(code as i32, text);
+            let mut rpc_status = status::Status::new(code as i32, text);
             if let Some(delay) = delay {
-                said = said.retry_after(delay);
+                rpc_status = rpc_status.retry_after(delay);
             }
-            let details = said.encode();
-            let answer = tonic::Status::with_details(code, text, details.clone());
-            let found = grpc(Signal::Traces, Err(&answer));
-            assert_eq!(name(&found), verdict, "{text}");
-            if let DeliveryVerdict::Retry { after, .. } = found {
+            let details = rpc_status.encode();
+
+            let response = tonic::Status::with_details(code, text, details.clone());
+            let actual = grpc(Signal::Traces, Err(&response));
+            assert_eq!(verdict_name(&actual), verdict, "{text}");
+            if let DeliveryVerdict::Retry { after, .. } = actual {
                 assert_eq!(after, delay, "{text}");
             }
+
             // Tempo's HTTP server maps this code to 500.
             let over_http = if text == LARGE { "failed" } else { verdict };
-            let found = on(http_status, "application/x-protobuf", details);
-            assert_eq!(name(&found), over_http, "{text}");
+            let actual = classify_response(http_status, "application/x-protobuf", details);
+            assert_eq!(verdict_name(&actual), over_http, "{text}");
         }
     }
 
@@ -488,7 +499,11 @@ mod tests {
     }
 
     /// Classifies an HTTP response to a traces request.
-    fn on(status: u16, content_type: &str, body: impl AsRef<[u8]>) -> DeliveryVerdict {
+    fn classify_response(
+        status: u16,
+        content_type: &str,
+        body: impl AsRef<[u8]>,
+    ) -> DeliveryVerdict {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         http(
@@ -506,13 +521,13 @@ mod tests {
             (1, 380_007, "retry"),
             (9, 9, "retry"),
         ] {
-            let words = format!(
+            let message = format!(
                 "ingestion rate limit exceeded for user a (limit: 104857 bytes/sec) while attempting to ingest \
                  '{lines}' lines totaling '{bytes}' bytes, reduce log volume or contact your Loki administrator"
             );
             let status = StatusCode::TOO_MANY_REQUESTS;
-            let verdict = http(Signal::Logs, status, &HeaderMap::new(), words.as_bytes());
-            assert_eq!(name(&verdict), expected, "{words}");
+            let verdict = http(Signal::Logs, status, &HeaderMap::new(), message.as_bytes());
+            assert_eq!(verdict_name(&verdict), expected, "{message}");
         }
     }
 
@@ -526,7 +541,7 @@ mod tests {
         for status in [260, 400, 403, 429] {
             let status = StatusCode::from_u16(status).unwrap();
             let judge =
-                |words: &str| http(Signal::Logs, status, &HeaderMap::new(), words.as_bytes());
+                |message: &str| http(Signal::Logs, status, &HeaderMap::new(), message.as_bytes());
             let DeliveryVerdict::Dropped { items, reason, .. } = judge(ALL) else {
                 panic!("{status}");
             };
@@ -535,7 +550,7 @@ mod tests {
                 panic!("{status}");
             };
             assert_eq!(
-                (refused.reason, refused.rest),
+                (refused.reason, refused.valid_items),
                 ("blocked_ingestion", ValidItemsOutcome::Stored)
             );
         }
@@ -575,23 +590,29 @@ mod tests {
         table.extend([499, 502, 504].map(|status| (status, "unanswered")));
         table.extend([500, 506, 507, 520, 524, 599].map(|status| (status, "failed")));
         for (status, verdict) in table {
-            assert_eq!(name(&on(status, "text/plain", "")), verdict, "{status}");
+            assert_eq!(
+                verdict_name(&classify_response(status, "text/plain", "")),
+                verdict,
+                "{status}"
+            );
         }
-        let go = on(400, "text/plain", "http: request body too large\n");
-        assert_eq!(name(&go), "too large");
-        let go = on(
+
+        let actual = classify_response(400, "text/plain", "http: request body too large\n");
+        assert_eq!(verdict_name(&actual), "too large");
+        let actual = classify_response(
             429,
             "text/plain",
             "grpc: received message larger than max (9 vs. 4)",
         );
-        assert_eq!(name(&go), "too large");
+        assert_eq!(verdict_name(&actual), "too large");
+
         for (body, verdict) in [
             ("<!DOCTYPE html><html>", "pause"),
             ("", "delivered"),
             ("ok", "delivered"),
         ] {
-            let answer = on(200, "text/html; charset=utf-8", body);
-            assert_eq!(name(&answer), verdict, "{body:?}");
+            let actual = classify_response(200, "text/html; charset=utf-8", body);
+            assert_eq!(verdict_name(&actual), verdict, "{body:?}");
         }
     }
 
@@ -609,8 +630,8 @@ mod tests {
             (429, "text/html", PAGE, "retry"),
             (503, "text/html", PAGE, "retry"),
         ] {
-            let answer = on(status, content_type, body);
-            assert_eq!(name(&answer), verdict, "{status} {body}");
+            let actual = classify_response(status, content_type, body);
+            assert_eq!(verdict_name(&actual), verdict, "{status} {body}");
         }
     }
 
@@ -621,7 +642,10 @@ mod tests {
             message: "x".repeat(RESPONSE_BYTES_MAX),
         };
         let body = response.encode().slice(..RESPONSE_BYTES_MAX);
-        assert_eq!(name(&on(200, "application/x-protobuf", body)), "partial");
+        assert_eq!(
+            verdict_name(&classify_response(200, "application/x-protobuf", body)),
+            "partial"
+        );
     }
 
     #[test]
@@ -633,6 +657,7 @@ mod tests {
             }
             .encode()
         };
+
         for (body, verdict) in [
             (
                 encode(3, "no"),
@@ -647,19 +672,23 @@ mod tests {
             (Bytes::from_static(b"\xff\xff"), DeliveryVerdict::Delivered),
         ] {
             assert_eq!(grpc(Signal::Traces, Ok(&body)), verdict);
-            assert_eq!(on(200, "application/x-protobuf", body), verdict);
+            assert_eq!(
+                classify_response(200, "application/x-protobuf", body),
+                verdict
+            );
         }
+
         let json = r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"no"}}"#;
         let verdict = DeliveryVerdict::Partial {
             rejected: 2,
             message: "no".into(),
         };
-        assert_eq!(on(200, "application/json", json), verdict);
+        assert_eq!(classify_response(200, "application/json", json), verdict);
     }
 
     #[test]
     fn error_messages_are_truncated_and_escaped() {
-        let DeliveryVerdict::Refused(Rejection { message, .. }) = on(
+        let DeliveryVerdict::Refused(Rejection { message, .. }) = classify_response(
             400,
             "text/plain",
             format!("a\nb\x1b[31m{}", "x".repeat(9999)),
@@ -674,13 +703,13 @@ mod tests {
         let status = status::Status::new(3, "bad span").encode();
         // Loki's content type.
         let DeliveryVerdict::Refused(Rejection { message, .. }) =
-            on(400, "application/octet-stream", &status)
+            classify_response(400, "application/octet-stream", &status)
         else {
             panic!()
         };
         assert_eq!(message, "HTTP status 400 Bad Request: bad span");
         let DeliveryVerdict::Refused(Rejection { message, .. }) =
-            on(400, "application/x-protobuf", status)
+            classify_response(400, "application/x-protobuf", status)
         else {
             panic!()
         };

@@ -79,7 +79,7 @@ pub(crate) struct QueueConsumer {
     pub(super) slot: QueueSlot,
     /// `None` if the queue never waits for another.
     pub(super) order: Option<RecordOrder>,
-    pub(super) context: RequestSender,
+    pub(super) sender: RequestSender,
     pub(super) settings: QueueSettings,
     pub(super) retry: RetryPolicy,
     pub(super) pauses: Arc<BlockedQueues>,
@@ -95,17 +95,20 @@ impl QueueConsumer {
             biased;
             () = self.deliver(&stop).boxed() => {}
             // One client's failing data does not make the destination unhealthy.
-            () = self.report_stalls(&stall_key), if self.context.level == 0 => {}
+            () = self.report_stalls(&stall_key), if self.sender.level == 0 => {}
         }
         self.pauses.end(&self.ctx, &stall_key);
-        self.ctx.services().ledger().goes_on(self.queue.name());
+        self.ctx
+            .services()
+            .ledger()
+            .clear_failure(self.queue.name());
     }
 
     async fn deliver(self: &Arc<Self>, stop: &CancellationToken) {
-        let mut state = RetryState::new(self.context.limit.clone(), self.queue.handed_out());
+        let mut state = RetryState::new(self.sender.limit.clone(), self.queue.handed_out());
         let mut prober = BackendProber::default();
         let mut records_at_last_failure = None;
-        let health = &self.context.health;
+        let health = &self.sender.health;
         health.record_delay(self.slot.pair.end_at_open);
         while let Some(Err(error)) = stop.run_until_cancelled(self.load_parked()).await {
             stop.run_until_cancelled(sleep(self.report_read_error(error.into())))
@@ -120,7 +123,10 @@ impl QueueConsumer {
             match end {
                 DispatchEnd::Stopped | DispatchEnd::Aborted => break,
                 DispatchEnd::Paused => {
-                    self.ctx.services().ledger().goes_on(self.queue.name());
+                    self.ctx
+                        .services()
+                        .ledger()
+                        .clear_failure(self.queue.name());
                     stop.run_until_cancelled(self.until_paused(false)).await;
                     state.resumed();
                 }
@@ -149,9 +155,9 @@ impl QueueConsumer {
     /// recorded no rejected series and no slow link.
     pub(super) fn is_replaceable(&self) -> bool {
         self.queue.pending_records() == 0
-            && self.context.suspects().is_empty()
-            && self.context.link.split_bytes().is_none()
-            && !self.context.limits.sends_single_items()
+            && self.sender.suspects().is_empty()
+            && self.sender.link.split_bytes().is_none()
+            && !self.sender.limits.sends_single_items()
     }
 
     /// Whether another queue has older data that must be delivered first.
@@ -161,7 +167,7 @@ impl QueueConsumer {
                 .slot
                 .pair
                 .parked
-                .is_far_ahead(self.slot.place, &self.queue)
+                .is_far_ahead(self.slot.location, &self.queue)
     }
 
     /// Logs a read error and returns the delay before the next read.
@@ -185,13 +191,15 @@ impl QueueConsumer {
     /// backoff.
     async fn handle_failure(&self, state: &mut RetryState, failure: &RetryableFailure) -> Duration {
         state.failed(failure);
-        let (services, (failures, failing_for)) = (self.ctx.services(), state.failing());
+        let services = self.ctx.services();
+        let (failures, failing_for) = state.failing();
         let mut backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
-        let is_parked = self.context.level > 0;
+        let is_parked = self.sender.level > 0;
+
         self.slot
             .pair
             .parked
-            .record_failure(self.slot.place.level());
+            .record_failure(self.slot.location.level());
         if is_parked && failure.requested_delay().is_none() {
             backoff = backoff.min(PARKED_BACKOFF_MAX);
         }
@@ -199,9 +207,11 @@ impl QueueConsumer {
             order.record_failure(failures);
         }
         if failures > 1 {
-            self.context.health.record_outage(self.queue.end());
+            self.sender.health.record_outage(self.queue.end());
         }
-        let (message, key) = (&failure.message, &self.context.key);
+
+        let message = &failure.message;
+        let key = &self.sender.key;
         let queued_items = self.queue.stats().ok().map(|stats| stats.items);
         let tenant = Some(key.tenant.as_str()).filter(|tenant| !tenant.is_empty());
         tracing::warn!(
@@ -211,12 +221,16 @@ impl QueueConsumer {
             failing_for = %format!("{}s", failing_for.as_secs()),
             "data not delivered, will retry: {message}"
         );
+
         let reported = ledger::RetryableFailure {
             message: message.clone(),
             since: SystemTime::now().checked_sub(failing_for),
             again: SystemTime::now() + backoff,
         };
-        services.ledger().set_back(self.queue.name(), reported);
+        services
+            .ledger()
+            .record_failure(self.queue.name(), reported);
+
         match &failure.fault {
             Some(_) if is_parked => {}
             Some(fault) => self
@@ -237,11 +251,12 @@ impl QueueConsumer {
         backoff: Duration,
         is_idle: bool,
     ) {
-        let (deadline, records) = (Instant::now() + backoff, self.queue.pending_records());
+        let deadline = Instant::now() + backoff;
+        let records = self.queue.pending_records();
         let shutdown = self.ctx.services().shutdown();
         let was_draining = shutdown.is_draining();
         if failure.may_depend_on_data {
-            self.context.health.assume_outage();
+            self.sender.health.assume_outage();
         }
 
         let probes = failure.may_depend_on_data
@@ -276,7 +291,7 @@ impl QueueConsumer {
         state: &mut RetryState,
         follows_failure: bool,
     ) -> bool {
-        if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().halted()) {
+        if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().paused_queues()) {
             return false;
         }
         let is_accepted = self.probe(prober, state, follows_failure).boxed().await;
@@ -290,8 +305,11 @@ impl QueueConsumer {
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
             tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
-            self.slot.pair.parked.record_recovery(self.context.level);
-            self.ctx.services().ledger().goes_on(self.queue.name());
+            self.slot.pair.parked.record_recovery(self.sender.level);
+            self.ctx
+                .services()
+                .ledger()
+                .clear_failure(self.queue.name());
         }
         self.pauses.end(&self.ctx, self.queue.name());
     }
@@ -316,7 +334,8 @@ impl QueueConsumer {
             let Some(request) = self.reread(&mut reader, &entry, &progress).await else {
                 continue;
             };
-            let (component, items) = (self.ctx.id(), progress.pending_items());
+            let component = self.ctx.id();
+            let items = progress.pending_items();
             tracing::error!(%component, items, reason, "data dropped");
             progress.give_up(reason);
             self.complete(&request, &mut progress).await;
@@ -328,16 +347,16 @@ impl QueueConsumer {
     fn is_paused(&self, paused: &PausedQueues) -> bool {
         // The queue of a replaced endpoint keeps that endpoint's name.
         let owner = QueueKey::parse(self.queue.name()).map(|(owner, _)| owner);
-        let names = [Some(&*self.context.component), owner];
+        let names = [Some(&*self.sender.component), owner];
         names
             .iter()
             .flatten()
-            .any(|name| paused.halt(name).is_some())
+            .any(|name| paused.find_pause(name).is_some())
     }
 
     /// Waits until an operator has paused, or resumed, this queue's destination.
     async fn until_paused(&self, is_paused: bool) {
-        let mut paused = self.ctx.services().ledger().watch_halted();
+        let mut paused = self.ctx.services().ledger().watch_pauses();
         // The channel's sender lives as long as the process.
         let _ = paused
             .wait_for(|paused| self.is_paused(paused) == is_paused)
@@ -346,8 +365,10 @@ impl QueueConsumer {
 
     /// Keeps the component unhealthy while the queue is stalled. Never returns.
     async fn report_stalls(&self, key: &str) {
-        let health = &self.context.health;
-        let (mut progress, mut since, mut is_stalled) = (health.progress(), Instant::now(), false);
+        let health = &self.sender.health;
+        let mut progress = health.progress();
+        let mut since = Instant::now();
+        let mut is_stalled = false;
         loop {
             sleep(if is_stalled {
                 POLL_INTERVAL
@@ -355,8 +376,9 @@ impl QueueConsumer {
                 STALL_CHECK_INTERVAL
             })
             .await;
+
             let has_advanced = std::mem::replace(&mut progress, health.progress()) != progress;
-            let is_paused = self.is_paused(&self.ctx.services().ledger().halted());
+            let is_paused = self.is_paused(&self.ctx.services().ledger().paused_queues());
             if has_advanced || is_paused || self.queue.pending_records() == 0 {
                 (since, is_stalled) = (Instant::now(), false);
                 self.pauses.end(&self.ctx, key);
@@ -377,7 +399,7 @@ impl QueueConsumer {
 }
 
 /// A random number in [0, 1) that spreads out the retries of different nodes.
-fn jitter() -> f64 {
+fn random_jitter() -> f64 {
     #[cfg(test)]
     if let Some(jitter) = super::tests::clock::jitter() {
         return jitter;

@@ -104,8 +104,8 @@ impl DeadLetter {
             origin: self.origin,
             first: self.first,
             reason: self.reason.clone(),
-            words: words(&self.words),
-            refused_at_milliseconds: milliseconds(self.refused_at),
+            words: sanitize_message(&self.words),
+            refused_at_milliseconds: to_unix_milliseconds(self.refused_at),
         });
         self.record(&attributes, self.accepted_at)
     }
@@ -155,29 +155,29 @@ impl DeadLetter {
     }
 }
 
-fn milliseconds(time: SystemTime) -> u64 {
+fn to_unix_milliseconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Makes a backend's error message safe to store and log: one line, truncated, with control
 /// characters escaped.
-pub(super) fn words(text: &str) -> String {
-    let mut words = String::new();
+pub(super) fn sanitize_message(text: &str) -> String {
+    let mut sanitized = String::new();
     for character in text.trim().chars() {
-        let before = words.len();
+        let before = sanitized.len();
         if character.is_control() {
-            words.extend(character.escape_default())
+            sanitized.extend(character.escape_default())
         } else {
-            words.push(character)
+            sanitized.push(character)
         }
-        if words.len() > WORDS_BYTES_MAX - '…'.len_utf8() {
-            words.truncate(before);
-            words.push('…');
+        if sanitized.len() > WORDS_BYTES_MAX - '…'.len_utf8() {
+            sanitized.truncate(before);
+            sanitized.push('…');
             break;
         }
     }
-    words
+    sanitized
 }
 
 #[cfg(test)]
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::batch::{Codec, Signal};
 
-    fn letter() -> DeadLetter {
+    fn sample_letter() -> DeadLetter {
         DeadLetter {
             key: QueueKey {
                 signal: Signal::Traces,
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn letter_round_trips() {
-        let letter = letter();
+        let letter = sample_letter();
         assert_eq!(DeadLetter::decode(&letter.encode()).unwrap(), letter);
         assert_eq!(
             (&*letter.id(), &*letter.plain().unwrap()),
@@ -240,11 +240,15 @@ mod tests {
             ("two\nlines\u{1b}[31m", "two\\nlines\\u{1b}[31m"),
             ("", ""),
         ] {
-            assert_eq!(words(text), expected);
-            assert_eq!(words(expected), expected, "escaping is idempotent");
+            assert_eq!(sanitize_message(text), expected);
+            assert_eq!(
+                sanitize_message(expected),
+                expected,
+                "escaping is idempotent"
+            );
         }
         for filler in ["x", "ä", "\n"] {
-            let long = words(&format!(".{}.", filler.repeat(1000)));
+            let long = sanitize_message(&format!(".{}.", filler.repeat(1000)));
             assert!(
                 (500..=WORDS_BYTES_MAX).contains(&long.len()),
                 "{}",
@@ -253,6 +257,6 @@ mod tests {
             assert!(long.ends_with('…'), "{long}");
         }
         let exact = "x".repeat(WORDS_BYTES_MAX - 3);
-        assert_eq!(words(&exact), exact);
+        assert_eq!(sanitize_message(&exact), exact);
     }
 }

@@ -48,15 +48,16 @@ pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal:
     let id = batch.context.metadata.values(REQUEST_ID).next()?.to_owned();
     batch.context.metadata = RequestMetadata::new(without_request_id(&batch.context.metadata));
     let body = xxh3_128(&batch.payload.otlp_body().ok()?);
-    let (signal, tenant) = (batch.signal(), batch.context.tenant.as_str());
-    let mut sum = Sha256::new();
-    sum.update(format!("{component}\0{signal}\0{tenant}\0{body:x}\0{id}"));
-    truncate(sum)
+    let signal = batch.signal();
+    let tenant = batch.context.tenant.as_str();
+    let mut hasher = Sha256::new();
+    hasher.update(format!("{component}\0{signal}\0{tenant}\0{body:x}\0{id}"));
+    truncate_digest(hasher)
 }
 
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
-pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
@@ -66,12 +67,14 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
     if !is_recognised {
         return None;
     }
-    let mut sum = Sha256::new();
+
+    let mut hasher = Sha256::new();
     // Length-prefixed, so that the boundaries between parts are unambiguous.
     let mut add = |part: &[u8]| {
-        sum.update((part.len() as u64).to_le_bytes());
-        sum.update(part);
+        hasher.update((part.len() as u64).to_le_bytes());
+        hasher.update(part);
     };
+
     add(component.as_bytes());
     add(batch.signal().as_str().as_bytes());
     add(batch.context.tenant.as_str().as_bytes());
@@ -79,6 +82,7 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
         add(name.as_bytes());
         add(value.as_bytes());
     }
+
     match &batch.payload {
         Payload::Otlp(otlp) => {
             let frame = otlp.frame();
@@ -97,12 +101,13 @@ pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
         }
         Payload::Prometheus(_) | Payload::Loki(_) => {}
     }
-    truncate(sum)
+
+    truncate_digest(hasher)
 }
 
-fn truncate(sum: Sha256) -> Option<wal::RequestKey> {
-    let sum = sum.finalize();
-    let (half, _) = sum.split_first_chunk::<16>()?;
+fn truncate_digest(hasher: Sha256) -> Option<wal::RequestKey> {
+    let hasher = hasher.finalize();
+    let (half, _) = hasher.split_first_chunk::<16>()?;
     Some(wal::RequestKey(u128::from_le_bytes(*half)))
 }
 
@@ -114,7 +119,7 @@ mod tests {
     use super::*;
     use crate::batch::{BatchContext, OtlpPayload, RequestMetadata, Tenant};
 
-    fn batch(signal: Signal, tenant: &str, header: &str, body: &'static str) -> Batch {
+    fn otlp_batch(signal: Signal, tenant: &str, header: &str, body: &'static str) -> Batch {
         let context = BatchContext {
             tenant: Tenant::new(tenant).unwrap(),
             metadata: RequestMetadata::new([("x-a".to_owned(), header.to_owned())]),
@@ -128,7 +133,7 @@ mod tests {
     #[test]
     fn request_id_is_scoped_to_tenant_and_body_and_is_removed() {
         let key = |id, tenant, header, body| {
-            let mut batch = batch(Signal::Logs, tenant, header, body);
+            let mut batch = otlp_batch(Signal::Logs, tenant, header, body);
             let metadata = batch.context.metadata.clone();
             batch.context.metadata = with_request_id(metadata.clone(), id);
             let key = take_request_id("a", &mut batch);
@@ -145,21 +150,24 @@ mod tests {
 
     #[test]
     fn only_identical_requests_have_the_same_key() {
-        let first = key("a", &batch(Signal::Logs, "t", "h", "body"));
+        let first = request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
         assert!(first.is_some());
-        assert_eq!(first, key("a", &batch(Signal::Logs, "t", "h", "body")));
+        assert_eq!(
+            first,
+            request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"))
+        );
         for (component, batch) in [
-            ("b", batch(Signal::Logs, "t", "h", "body")),
-            ("a", batch(Signal::Traces, "t", "h", "body")),
-            ("a", batch(Signal::Logs, "u", "h", "body")),
-            ("a", batch(Signal::Logs, "t", "i", "body")),
-            ("a", batch(Signal::Logs, "t", "h", "bodz")),
-            ("a", batch(Signal::Logs, "t", "hb", "ody")),
+            ("b", otlp_batch(Signal::Logs, "t", "h", "body")),
+            ("a", otlp_batch(Signal::Traces, "t", "h", "body")),
+            ("a", otlp_batch(Signal::Logs, "u", "h", "body")),
+            ("a", otlp_batch(Signal::Logs, "t", "i", "body")),
+            ("a", otlp_batch(Signal::Logs, "t", "h", "bodz")),
+            ("a", otlp_batch(Signal::Logs, "t", "hb", "ody")),
         ] {
-            assert_ne!(key(component, &batch), first);
+            assert_ne!(request_key(component, &batch), first);
         }
-        let mut own = batch(Signal::Logs, "t", "h", "body");
+        let mut own = otlp_batch(Signal::Logs, "t", "h", "body");
         own.context.own = true;
-        assert_eq!(key("a", &own), None);
+        assert_eq!(request_key("a", &own), None);
     }
 }

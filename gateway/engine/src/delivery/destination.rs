@@ -231,11 +231,11 @@ pub struct Rejection {
     /// The error message that is logged and stored.
     pub message: String,
     /// The untruncated error message, which may name the rejected items.
-    pub said: String,
+    pub full_message: String,
     /// What happened to the valid items.
-    pub rest: ValidItemsOutcome,
+    pub valid_items: ValidItemsOutcome,
     /// The cause.
-    pub fault: RejectionCause,
+    pub cause: RejectionCause,
     /// The number of stored items, if the backend reported it.
     pub stored: Option<u64>,
     /// Whether the exporter left some items out of the request, for example because of their age.
@@ -248,8 +248,8 @@ impl Rejection {
     pub fn known(self, known: KnownRejection) -> Self {
         Self {
             reason: known.reason.unwrap_or(self.reason),
-            rest: known.rest,
-            fault: known.fault,
+            valid_items: known.valid_items,
+            cause: known.cause,
             ..self
         }
     }
@@ -282,7 +282,7 @@ impl DeliveryVerdict {
     /// sample as out of order.
     pub(super) fn reached_storage(&self) -> bool {
         match self {
-            Self::Refused(rejection) => rejection.fault.is_timestamp(),
+            Self::Refused(rejection) => rejection.cause.is_timestamp(),
             verdict => matches!(verdict, Self::Delivered | Self::Partial { .. }),
         }
     }
@@ -294,7 +294,7 @@ impl DeliveryVerdict {
             | Self::TooLarge { .. }
             | Self::Pause { .. }
             | Self::Unready { .. } => false,
-            Self::Refused(rejection) => rejection.rest != ValidItemsOutcome::Refused,
+            Self::Refused(rejection) => rejection.valid_items != ValidItemsOutcome::Refused,
             _ => true,
         }
     }
@@ -363,7 +363,8 @@ impl DeliveryVerdict {
     /// The verdict for an attempt without a response. Without a connection, nothing can have been
     /// stored.
     pub fn no_response(error: &NoResponseError) -> Self {
-        let (after, message) = (None, error.to_string());
+        let after = None;
+        let message = error.to_string();
         match error {
             NoResponseError::Resolve { .. } | NoResponseError::Dial(_) => {
                 Self::retry(RetryCause::Unreachable, after, message)
@@ -383,7 +384,8 @@ impl DeliveryVerdict {
 
     /// An attempt that may have stored the data, but got no response.
     pub fn unanswered(message: impl Into<String>) -> Self {
-        let (after, message) = (None, message.into());
+        let after = None;
+        let message = message.into();
         Self::Unanswered { after, message }
     }
 }

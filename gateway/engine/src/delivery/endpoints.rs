@@ -37,8 +37,8 @@ impl EndpointIdentity {
     /// A key with the secrets of its URL redacted. Keys that differ only in those stay distinct.
     pub fn shown(key: &str) -> String {
         match redact::text(key) {
-            shown if shown == key => key.to_owned(),
-            shown => format!("{shown}~{:06x}", xxh3_64(key.as_bytes()) >> 40),
+            redacted if redacted == key => key.to_owned(),
+            redacted => format!("{redacted}~{:06x}", xxh3_64(key.as_bytes()) >> 40),
         }
     }
 
@@ -90,7 +90,7 @@ impl EndpointSet {
         component: &Arc<str>,
         endpoints: Vec<EndpointIdentity>,
     ) -> Result<Arc<Self>, DuplicateEndpointError> {
-        let keys: Vec<String> = endpoints.iter().map(|one| escape(&one.key)).collect();
+        let keys: Vec<String> = endpoints.iter().map(|one| escape_key(&one.key)).collect();
         let duplicate = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
         if let Some(at) = duplicate {
             let key = redact::text(&endpoints[at].key).to_string();
@@ -103,9 +103,9 @@ impl EndpointSet {
         }))
     }
 
-    fn mapping(&self, log: &wal::Wal) -> &QueueMapping {
+    fn mapping(&self, wal: &wal::Wal) -> &QueueMapping {
         self.mapping.get_or_init(|| {
-            let mut history = EndpointHistory::load(log, &self.component);
+            let mut history = EndpointHistory::load(wal, &self.component);
             let (names, replaced) = self.assign(&history);
             let list = names
                 .iter()
@@ -115,8 +115,8 @@ impl EndpointSet {
                     fingerprint: endpoint.fingerprint(),
                 });
             let default = names.iter().position(|name| *name == self.component);
-            let default_key = default.map(|at| escape(&self.endpoints[at].key));
-            history.record(log, list.collect(), &replaced, default_key);
+            let default_key = default.map(|at| escape_key(&self.endpoints[at].key));
+            history.record(wal, list.collect(), &replaced, default_key);
             let successors = history.successors();
             let is_orphan = |name: &&String| {
                 !successors.contains_key(*name) && names.iter().all(|other| **other != ***name)
@@ -135,7 +135,7 @@ impl EndpointSet {
     /// Returns the queue name of each endpoint, and the queue names of the removed endpoints, each
     /// with the index of the endpoint that replaces it.
     fn assign(&self, history: &EndpointHistory) -> (Vec<Arc<str>>, Vec<(String, usize)>) {
-        let name = |key: &str| format!("{}#{}", self.component, escape(key));
+        let name = |key: &str| format!("{}#{}", self.component, escape_key(key));
         // An existing queue keeps its name, even one that contains a secret.
         let own_name = |endpoint: &EndpointIdentity| match name(&endpoint.key) {
             whole if history.present.contains(&whole) => whole,
@@ -144,23 +144,27 @@ impl EndpointSet {
         let may_take_default = |endpoint: &EndpointIdentity| {
             !endpoint.is_named && !history.present.contains(&own_name(endpoint))
         };
+
         let has_default_queue = history.present.contains(&*self.component);
         let mut endpoints = self.endpoints.iter();
         let mut default = match &history.default_key {
-            Some(key) => endpoints.position(|one| !one.is_named && escape(&one.key) == *key),
+            Some(key) => endpoints
+                .position(|endpoint| !endpoint.is_named && escape_key(&endpoint.key) == *key),
             None if has_default_queue && history.list.is_none() => {
                 endpoints.position(may_take_default)
             }
             None => None,
         };
+
         let mut names: Vec<Arc<str>> = self
             .endpoints
             .iter()
-            .map(|one| own_name(one).into())
+            .map(|endpoint| own_name(endpoint).into())
             .collect();
-        if let Some(at) = default {
-            names[at] = self.component.clone();
+        if let Some(index) = default {
+            names[index] = self.component.clone();
         }
+
         self.follow_targets(history, &mut names);
         default = names.iter().position(|name| *name == self.component);
         let mut replaced = self.pair(history, &names);
@@ -173,6 +177,7 @@ impl EndpointSet {
                 .next()
                 .map(|(_, new)| new);
         }
+
         let is_default_unused = !has_default_queue
             || history.list.is_none() && !history.pending.contains(&*self.component);
         if default.is_none()
@@ -183,8 +188,9 @@ impl EndpointSet {
         {
             default = Some(0);
         }
-        if let Some(at) = default {
-            names[at] = self.component.clone();
+
+        if let Some(index) = default {
+            names[index] = self.component.clone();
         }
         (names, replaced)
     }
@@ -213,7 +219,7 @@ impl EndpointSet {
             if let Some(previous) = previous[at].as_ref().filter(is_free) {
                 names[at] = previous.clone();
             } else if previous.iter().flatten().any(|taken| *taken == names[at]) {
-                let key = escape(&EndpointIdentity::shown(&self.endpoints[at].key));
+                let key = escape_key(&EndpointIdentity::shown(&self.endpoints[at].key));
                 let fingerprint = self.endpoints[at].fingerprint();
                 names[at] = format!("{}#{key}~{fingerprint:016x}", self.component).into();
             }
@@ -226,7 +232,7 @@ impl EndpointSet {
     fn pair(&self, history: &EndpointHistory, names: &[Arc<str>]) -> Vec<(String, usize)> {
         let is_removed = |name: &str| names.iter().all(|other| **other != *name);
         let mut new: Vec<usize> = (0..names.len())
-            .filter(|at| history.is_new(&names[*at]))
+            .filter(|index| history.is_new(&names[*index]))
             .collect();
         let Some(list) = &history.list else {
             // An earlier version did not record the list, so only an unambiguous pair is safe.
@@ -240,18 +246,21 @@ impl EndpointSet {
                 _ => Vec::new(),
             };
         };
-        let (mut pairs, mut unmatched) = (Vec::new(), Vec::new());
+
+        let mut pairs = Vec::new();
+        let mut unmatched = Vec::new();
         for (position, old) in list
             .iter()
             .enumerate()
             .filter(|(_, old)| is_removed(&old.name))
         {
-            let is_same = |at: &usize| self.endpoints[*at].fingerprint() == old.fingerprint;
+            let is_same = |index: &usize| self.endpoints[*index].fingerprint() == old.fingerprint;
             match new.iter().position(is_same) {
                 Some(index) => pairs.push((old.name.clone(), new.remove(index))),
                 None => unmatched.push((old.name.clone(), position)),
             }
         }
+
         if unmatched.len() == new.len() {
             unmatched = unmatched
                 .into_iter()
@@ -296,7 +305,7 @@ impl QueueName {
         let mut aliases = vec![format!(
             "{}#{}",
             set.component,
-            escape(&EndpointIdentity::shown(&endpoint.key))
+            escape_key(&EndpointIdentity::shown(&endpoint.key))
         )];
         if !endpoint.is_named && !set.mapping(wal).names.contains(&set.component) {
             aliases.push(set.component.to_string());
@@ -313,19 +322,19 @@ impl QueueName {
     }
 
     /// The name in this WAL.
-    pub(super) fn get(&self, log: &wal::Wal) -> Arc<str> {
+    pub(super) fn get(&self, wal: &wal::Wal) -> Arc<str> {
         match self {
             Self::Known(name) => name.clone(),
-            Self::Endpoint(endpoints, at) => endpoints.mapping(log).names[*at].clone(),
+            Self::Endpoint(endpoints, at) => endpoints.mapping(wal).names[*at].clone(),
         }
     }
 
     /// Whether this destination delivers the backlog of the removed endpoint with that queue name.
-    pub(super) fn inherits(&self, log: &wal::Wal, owner: &str) -> bool {
+    pub(super) fn inherits(&self, wal: &wal::Wal, owner: &str) -> bool {
         match self {
             Self::Known(_) => false,
             Self::Endpoint(endpoints, at) => {
-                endpoints.mapping(log).successors.get(owner) == Some(at)
+                endpoints.mapping(wal).successors.get(owner) == Some(at)
             }
         }
     }
@@ -338,7 +347,7 @@ impl From<Arc<str>> for QueueName {
 }
 
 /// Makes a name or URL usable in a queue name, where a slash is a separator.
-fn escape(key: &str) -> String {
+fn escape_key(key: &str) -> String {
     key.replace('/', "|")
 }
 
@@ -355,7 +364,7 @@ mod tests {
     use crate::batch::QueueKey;
 
     /// Endpoints written as `KEY` or `KEY>TARGET`. A key with a colon is a URL.
-    fn endpoints(list: &str) -> Vec<QueueName> {
+    fn parse_endpoints(list: &str) -> Vec<QueueName> {
         let endpoint = |text: &str| {
             let (key, target) = text.split_once('>').unwrap_or((text, text));
             EndpointIdentity {
@@ -371,8 +380,8 @@ mod tests {
             .collect()
     }
 
-    async fn enqueue(log: &wal::Wal, owner: &str) {
-        let queue = log.queue(&format!("{owner}/logs/"), wal::QueueLimits::default());
+    async fn enqueue_record(wal: &wal::Wal, owner: &str) {
+        let queue = wal.queue(&format!("{owner}/logs/"), wal::QueueLimits::default());
         let append = wal::Append {
             queues: (&queue.unwrap()).into(),
             record: wal::Record {
@@ -382,32 +391,32 @@ mod tests {
                 accepted_at: std::time::SystemTime::now(),
             },
         };
-        log.commit(vec![append]).await.unwrap();
+        wal.commit(vec![append]).await.unwrap();
     }
 
     /// Loads the first list, queues one record for each of its endpoints, and loads the others.
     /// Returns for each endpoint of the last list the positions in the first whose record it gets.
-    async fn route(lists: &[&str]) -> Vec<Vec<usize>> {
+    async fn route_records(lists: &[&str]) -> Vec<Vec<usize>> {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let first: Vec<_> = endpoints(lists[0])
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let first: Vec<_> = parse_endpoints(lists[0])
             .iter()
-            .map(|one| one.get(&log))
+            .map(|one| one.get(&wal))
             .collect();
         for owner in &first {
-            enqueue(&log, owner).await;
+            enqueue_record(&wal, owner).await;
         }
         let mut routes = Vec::new();
         // The last list is loaded twice, as after a restart.
         for list in lists[1..].iter().chain(lists.last()) {
             let received = |new: &QueueName| {
                 let gets =
-                    |at: &usize| new.get(&log) == first[*at] || new.inherits(&log, &first[*at]);
+                    |at: &usize| new.get(&wal) == first[*at] || new.inherits(&wal, &first[*at]);
                 (0..first.len()).filter(gets).collect()
             };
-            routes = endpoints(list).iter().map(received).collect();
+            routes = parse_endpoints(list).iter().map(received).collect();
         }
-        log.close();
+        wal.close();
         routes
     }
 
@@ -437,26 +446,26 @@ mod tests {
             (&["u:>one", "u:2>two u:1>one"], &[&[], &[0]]),
         ];
         for (lists, expected) in table {
-            assert_eq!(route(lists).await, expected, "{lists:?}");
+            assert_eq!(route_records(lists).await, expected, "{lists:?}");
         }
     }
 
     #[tokio::test]
     async fn queues_of_earlier_versions_keep_their_names_and_new_ones_have_no_secrets() {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let old = ["c", "c#http:||a?token=two"];
         for owner in old {
-            enqueue(&log, owner).await;
+            enqueue_record(&wal, owner).await;
         }
-        let list = endpoints("named http://a?token=two http://b http://a?token=one");
-        let names: Vec<_> = list.iter().map(|one| one.get(&log).to_string()).collect();
+        let list = parse_endpoints("named http://a?token=two http://b http://a?token=one");
+        let names: Vec<_> = list.iter().map(|one| one.get(&wal).to_string()).collect();
         assert_eq!(names[..3], ["c#named", old[1], old[0]]);
         assert!(
             names[3].starts_with("c#http:||a?token=(secret)~"),
             "{names:?}"
         );
         assert!(QueueKey::parse(&format!("{}/logs/", names[3])).is_some());
-        log.close();
+        wal.close();
     }
 }

@@ -225,51 +225,59 @@ impl Intake {
         mut batch: Batch,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Result<AcceptedBatch, Refusal> {
-        let (signal, items) = (batch.signal(), batch.items());
+        let signal = batch.signal();
+        let items = batch.items();
         let tenant = batch.context.tenant.clone();
         let bytes = batch.payload.uncompressed_bytes();
         batch.context.held_by =
             (self.backpressure != Backpressure::Retry).then(|| self.component.clone());
         // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
+
         // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = match dedup::take_request_id(&self.component, &mut batch) {
             _ if !may_repeat => None,
-            None if self.services.remembers_requests() => dedup::key(&self.component, &batch),
+            None if self.services.remembers_requests() => {
+                dedup::request_key(&self.component, &batch)
+            }
             key => key,
         };
         // Held so that no other allocation can reuse its address, which is compared below.
-        let own = match &batch.payload {
+        let own_buffer = match &batch.payload {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
         };
         let tracked = self.services.trail().watch(&batch).map(Box::new);
+
         let result = match to.consume(batch).await {
             Ok(mut staged) => {
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
                 if self.counts_in_ledger {
-                    let (ledger, outcome) = (self.services.ledger(), ItemOutcome::Accepted);
-                    let tally = ledger.tally(&self.component, signal, &tenant, outcome);
-                    counts.extend(tally.map(|tally| (tally, accepted)));
+                    let ledger = self.services.ledger();
+                    let outcome = ItemOutcome::Accepted;
+                    let counter = ledger.counter(&self.component, signal, &tenant, outcome);
+                    counts.extend(counter.map(|counter| (counter, accepted)));
                 }
                 counts.extend(self.drops(&effects));
-                let shares = own.is_some_and(|own| {
+
+                let shares_buffer = own_buffer.is_some_and(|own_buffer| {
                     let mut payloads = staged.appends.iter().map(|(_, record)| &record.payload);
-                    payloads.all(|payload| payload.as_ptr_range() == own.as_ptr_range())
+                    payloads.all(|payload| payload.as_ptr_range() == own_buffer.as_ptr_range())
                 });
-                let shares = shares
+                let shares_buffer = shares_buffer
                     || staged
                         .appends
                         .iter_mut()
                         .all(|(_, record)| fills_own_buffer(&mut record.payload));
-                match self.commit(key, staged, counts, shares).await {
-                    Ok((taken, wal::Committed::Duplicate)) => {
+
+                match self.commit(key, staged, counts, shares_buffer).await {
+                    Ok((response, wal::Committed::Duplicate)) => {
                         self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
-                        Ok(taken)
+                        Ok(response)
                     }
-                    Ok((taken, wal::Committed::Appended)) => {
+                    Ok((response, wal::Committed::Appended)) => {
                         effects.happen();
                         if self.counts_usage() && accepted > 0 {
                             // Rejected items are assumed to be of average size.
@@ -280,15 +288,17 @@ impl Intake {
                             };
                             self.tenants().count_accepted(&tenant, signal, usage);
                         }
-                        Ok(taken)
+                        Ok(response)
                     }
                     Err(refusal) => {
                         if let Some(tracked) =
                             tracked.filter(|_| self.backpressure != Backpressure::Transfer)
                         {
-                            self.services
-                                .trail()
-                                .took(&self.component, *tracked, Some(&refusal));
+                            self.services.trail().record_consumed(
+                                &self.component,
+                                *tracked,
+                                Some(&refusal),
+                            );
                         }
                         Err(refusal)
                     }
@@ -296,6 +306,7 @@ impl Intake {
             }
             Err(refusal) => Err(refusal),
         };
+
         let refused = |reason, items| self.refused(signal, &tenant, reason, items);
         match &result {
             Ok(accepted) => refused("rejected", accepted.rejected),
@@ -317,9 +328,10 @@ impl Intake {
                 items,
             } = dropped;
             let outcomes = [ItemOutcome::Accepted, ItemOutcome::Dropped(reason)];
-            let tallies = outcomes.map(|outcome| ledger.tally(component, *signal, tenant, outcome));
-            let tallies = tallies.into_iter().flatten();
-            tallies.map(|tally| (tally, *items))
+            let counters =
+                outcomes.map(|outcome| ledger.counter(component, *signal, tenant, outcome));
+            let counters = counters.into_iter().flatten();
+            counters.map(|counter| (counter, *items))
         });
         drops.collect()
     }
@@ -364,9 +376,9 @@ impl Intake {
             message: staged.rejection.take(),
             is_over_limit: staged.is_over_limit,
         };
-        if let Some(log) = self.services.shared_log().get() {
+        if let Some(shared_log) = self.services.shared_log().get() {
             let appends = staged.appends.len();
-            log.store(&mut staged).await?;
+            shared_log.store(&mut staged).await?;
             if staged.appends.len() != appends {
                 staged.forget_copies();
             }
@@ -384,7 +396,7 @@ impl Intake {
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
             let is_remaining = |queue: &str| skipped.iter().all(|name| name != queue);
-            let appends = combine(&staged, |queue| {
+            let appends = combine_appends(&staged, |queue| {
                 is_remaining(queue) && !(defers_droppable && is_droppable(queue))
             });
             let remaining_queues = || -> BTreeSet<&str> {
@@ -414,7 +426,7 @@ impl Intake {
                     let queues = remaining_queues();
                     let missed = self.commit_separately(&staged, &queues, counts).await;
                     if missed.len() == queues.len() {
-                        return Err(refusal(wal::CommitError::LogFull));
+                        return Err(commit_refusal(wal::CommitError::LogFull));
                     }
                     for (queue, reason) in missed {
                         self.miss(&staged, queue, reason);
@@ -437,7 +449,7 @@ impl Intake {
                     break;
                 }
                 Ok(wal::Committed::Appended) => break,
-                result => return result.map(|how| (accepted, how)).map_err(refusal),
+                result => return result.map(|how| (accepted, how)).map_err(commit_refusal),
             }
         }
 
@@ -457,11 +469,11 @@ impl Intake {
     ) -> Vec<(&'a str, &'static str)> {
         let mut missed = Vec::new();
         for &queue in queues {
-            let appends = combine(staged, |name| name == queue);
+            let appends = combine_appends(staged, |name| name == queue);
             match self.write(None, appends, counts.clone(), false).await {
                 // The source's counts go with the first commit that succeeds.
                 Ok(_) => counts.clear(),
-                Err(error) => missed.push((queue, refusal(error).reason)),
+                Err(error) => missed.push((queue, commit_refusal(error).reason)),
             }
         }
         missed
@@ -517,12 +529,12 @@ impl Intake {
             return Ok(wal::Committed::Appended);
         }
 
-        let log = self.services.wal();
+        let wal = self.services.wal();
         match key {
-            key if shares => log.commit_sharing(key, appends, counts).await,
-            Some(key) => log.commit_once(key, appends, counts).await,
+            key if shares => wal.commit_sharing(key, appends, counts).await,
+            Some(key) => wal.commit_once(key, appends, counts).await,
             None => {
-                let committed = log.commit_counting(appends, counts).await;
+                let committed = wal.commit_counting(appends, counts).await;
                 committed.map(|()| wal::Committed::Appended)
             }
         }
@@ -560,7 +572,7 @@ fn fills_own_buffer(body: &mut Bytes) -> bool {
 }
 
 /// Merges the appends to the selected queues that share a payload, so that a fan-out stores it once.
-fn combine(staged: &StagedWrites, is_selected: impl Fn(&str) -> bool) -> Vec<wal::Append> {
+fn combine_appends(staged: &StagedWrites, is_selected: impl Fn(&str) -> bool) -> Vec<wal::Append> {
     let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.appends.len());
     for (queue, record) in staged
         .appends
@@ -583,7 +595,7 @@ fn combine(staged: &StagedWrites, is_selected: impl Fn(&str) -> bool) -> Vec<wal
 }
 
 /// Maps a WAL error to the refusal for the client.
-fn refusal(error: wal::CommitError) -> Refusal {
+fn commit_refusal(error: wal::CommitError) -> Refusal {
     let message = error.to_string();
     match error {
         wal::CommitError::TooLarge { .. } => Refusal {

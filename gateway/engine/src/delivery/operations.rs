@@ -69,7 +69,7 @@ pub struct QueueContents {
     /// Only records before this position are meant, so that later data is never affected.
     end: wal::Position,
     /// The WAL queues that hold the data.
-    places: Vec<QueueLocation>,
+    locations: Vec<QueueLocation>,
 }
 
 /// Why a queue operation failed.
@@ -141,7 +141,8 @@ impl QueueOperation {
 
     /// The destination and the key that receive the records of `source`.
     fn target(&self, source: &QueueContents) -> Option<(String, QueueKey)> {
-        let (mut destination, mut key) = (source.destination.clone(), source.key.clone());
+        let mut destination = source.destination.clone();
+        let mut key = source.key.clone();
         match self {
             Self::Skip { .. } | Self::Drop => return None,
             Self::Move { to } => destination.clone_from(to),
@@ -166,10 +167,11 @@ impl QueueAdmin {
         let queues = self.services.wal().queues().into_iter();
         let queues = queues.filter(|stats| {
             selector.parked.is_none_or(|parked| {
-                let location = QueueLocation::of(&stats.name);
+                let location = QueueLocation::from_queue_name(&stats.name);
                 parked == location.is_parked() && !location.is_waiting()
             })
         });
+
         let selected = queues.filter_map(|mut stats| {
             if let Some(unread) = self.services.shared_log().unread(&stats.name) {
                 unread.add_to_totals(&mut stats);
@@ -182,11 +184,12 @@ impl QueueAdmin {
                 .then_some(QueueContents {
                     destination,
                     key,
-                    places: vec![QueueLocation::of(&stats.name)],
+                    locations: vec![QueueLocation::from_queue_name(&stats.name)],
                     stats,
                     end,
                 })
         });
+
         let mut list: Vec<_> = selected.collect();
         list.sort_by_cached_key(|queue| {
             queue
@@ -197,7 +200,7 @@ impl QueueAdmin {
             let is_pair = (&first.destination, &first.key) == (&second.destination, &second.key);
             if is_pair {
                 first.stats.add(&second.stats);
-                first.places.append(&mut second.places);
+                first.locations.append(&mut second.locations);
             }
             is_pair
         });
@@ -230,6 +233,7 @@ impl QueueAdmin {
         if sources.is_empty() {
             return Err(QueueOperationError::NoMatch);
         }
+
         sources.retain(|source| source.stats.records > 0);
         let is_mixed = sources
             .iter()
@@ -237,11 +241,13 @@ impl QueueAdmin {
         if is_mixed && matches!(operation, QueueOperation::Move { .. }) {
             return Err(QueueOperationError::SeveralSources);
         }
+
         for source in &mut sources {
             self.check_target(source, operation)?;
             if let QueueOperation::Skip { records } = *operation {
-                let (queues, whole) = (self.oldest_first(source), source.clone());
-                let head = wal::spawn_blocking(move || head(whole, &queues, records));
+                let queues = self.oldest_first(source);
+                let whole = source.clone();
+                let head = wal::spawn_blocking(move || limit_to_oldest(whole, &queues, records));
                 *source = head.await.unwrap_or(Err(wal::Error::Closed))?;
                 self.estimate_unread_head(source, records);
             }
@@ -273,12 +279,14 @@ impl QueueAdmin {
                 }
                 None => None,
             };
+
             (source.stats.records, source.stats.items, source.stats.bytes) = (0, 0, 0);
             for queue in self.oldest_first(source) {
                 let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
                 self.consume_with_unread(&queue, operation, target.as_ref(), source)
                     .await?;
             }
+
             tracing::warn!(
                 component = source.destination, signal = %source.key.signal,
                 tenant = %source.key.tenant, items = source.stats.items, reason = operation.reason(),
@@ -313,7 +321,9 @@ impl QueueAdmin {
                 }
                 _ => pacing::StepAllowance::UNLIMITED,
             };
-            let (mut step, mut bytes, mut next) = (Vec::new(), 0, Some(first?));
+            let mut step = Vec::new();
+            let mut bytes = 0;
+            let mut next = Some(first?);
             while let Some(entry) =
                 next.take_if(|entry| entry.position < done.end && records_left > 0)
             {
@@ -383,6 +393,7 @@ impl QueueAdmin {
                 key.queue_name(&to, QueueLocation::First),
             ));
         }
+
         let running = self.services.queues().destinations();
         if from != to && !running.iter().any(|name| **name == to) {
             let known = running.join(", ");
@@ -399,14 +410,15 @@ impl QueueAdmin {
 
     /// The WAL queues behind `contents`, the one with the oldest data first.
     fn oldest_first(&self, contents: &QueueContents) -> Vec<wal::Queue> {
-        let places = contents.places.iter().copied();
-        let names = places.map(|place| contents.key.queue_name(&contents.destination, place));
+        let locations = contents.locations.iter().copied();
+        let names =
+            locations.map(|location| contents.key.queue_name(&contents.destination, location));
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.wal().find_queue(&name))
             .collect();
         queues.sort_by_cached_key(|queue| {
             (
-                std::cmp::Reverse(QueueLocation::of(queue.name()).depth()),
+                std::cmp::Reverse(QueueLocation::from_queue_name(queue.name()).depth()),
                 queue.oldest(),
             )
         });
@@ -420,13 +432,11 @@ impl QueueAdmin {
         key: &QueueKey,
         location: QueueLocation,
     ) -> Result<wal::Queue, wal::Error> {
-        let (log, name) = (
-            self.services.wal().clone(),
-            key.queue_name(destination, location),
-        );
-        let open = move || match log.find_queue(&name) {
+        let wal = self.services.wal().clone();
+        let name = key.queue_name(destination, location);
+        let open = move || match wal.find_queue(&name) {
             Some(queue) => Ok(queue),
-            None => log.queue(&name, wal::QueueLimits::default()),
+            None => wal.queue(&name, wal::QueueLimits::default()),
         };
         let queue = wal::spawn_blocking(open)
             .await
@@ -438,7 +448,7 @@ impl QueueAdmin {
 }
 
 /// Narrows `contents` to the oldest `limit` records of its queues. Blocks.
-fn head(
+fn limit_to_oldest(
     mut contents: QueueContents,
     queues: &[wal::Queue],
     limit: u64,

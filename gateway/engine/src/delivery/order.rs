@@ -96,7 +96,7 @@ impl RecordOrder {
             QueueScopes::from_name(&key.queue_name(&alias, QueueLocation::First))
         });
 
-        (!slot.place.is_failing()).then(|| Self {
+        (!slot.location.is_failing()).then(|| Self {
             cluster: cluster.clone(),
             scopes,
             aliases: aliases.collect(),
@@ -104,7 +104,7 @@ impl RecordOrder {
                 QueueScopes::block_scope(services.wal(), queue.name())
             }),
             pair: slot.pair.clone(),
-            location: slot.place,
+            location: slot.location,
             timeout,
             stalls: Mutex::default(),
         })

@@ -70,7 +70,7 @@ pub(super) struct QueuePair {
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
     /// Queues inherited from a removed endpoint. They are drained first if order matters.
-    elders: Mutex<Vec<Arc<Self>>>,
+    predecessors: Mutex<Vec<Arc<Self>>>,
 }
 
 #[derive(Debug)]
@@ -86,13 +86,13 @@ struct PairState {
 /// The queue of a pair that one consumer reads.
 pub(super) struct QueueSlot {
     pub(super) pair: Arc<QueuePair>,
-    pub(super) place: QueueLocation,
+    pub(super) location: QueueLocation,
 }
 
 impl QueueSlot {
     /// How many of `window` concurrent requests the consumer may use.
     pub(super) fn share(&self, window: usize) -> usize {
-        match self.pair.role(self.place) {
+        match self.pair.role(self.location) {
             QueueRole::Alone | QueueRole::Fresh => window,
             QueueRole::Backlog => (window / BACKLOG_PART).max(1),
         }
@@ -100,17 +100,20 @@ impl QueueSlot {
 
     /// Whether the consumer must wait for another queue to drain.
     pub(super) fn must_wait(&self) -> bool {
-        self.pair.must_wait(self.place)
+        self.pair.must_wait(self.location)
     }
 
     /// Redirects new data to the other queue if this consumer's backlog is too old to wait behind.
-    pub(super) async fn make_way(&self, ctx: &ComponentContext) {
-        if !self.pair.wants_split(self.place) {
+    pub(super) async fn redirect_fresh_data(&self, ctx: &ComponentContext) {
+        if !self.pair.wants_split(self.location) {
             return;
         }
-        let (log, pair, place) = (ctx.services().wal().clone(), self.pair.clone(), self.place);
-        let split = wal::spawn_blocking(move || pair.split(&log, place)).await;
-        let (component, key) = (ctx.id(), &self.pair.key);
+        let wal = ctx.services().wal().clone();
+        let pair = self.pair.clone();
+        let location = self.location;
+        let split = wal::spawn_blocking(move || pair.split(&wal, location)).await;
+        let component = ctx.id();
+        let key = &self.pair.key;
         match split {
             Ok(Ok(())) => tracing::info!(
                 %component, signal = %key.signal, tenant = %key.tenant,
@@ -131,7 +134,7 @@ impl QueuePair {
     /// Opens the first queue, and the second if it exists. Blocks, because creating a queue is an
     /// fsync.
     pub(super) fn open(
-        log: &wal::Wal,
+        wal: &wal::Wal,
         component: &Arc<str>,
         key: &QueueKey,
         payload_format: PayloadFormat,
@@ -140,20 +143,25 @@ impl QueuePair {
         charge: QueueCharge,
     ) -> Result<Self, wal::Error> {
         let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
-        let open = |place| open_queue(log, component, key, place, limits);
+        let open = |location| open_queue(wal, component, key, location, limits);
         let first = open(QueueLocation::First)?;
         let name = key.queue_name(component, QueueLocation::Second);
-        let second = log.find_queue(&name).map(|_| open(QueueLocation::Second));
+        let second = wal.find_queue(&name).map(|_| open(QueueLocation::Second));
         let second = second.transpose()?;
+
         let mut current = QueueLocation::First;
         if let Some(second) = &second {
             first.share_budget(second)?;
-            let (one, other) = (first.stats()?, second.stats()?);
+            let first_stats = first.stats()?;
+            let second_stats = second.stats()?;
             // If both have data, the one with the newer data was receiving fresh data.
-            if other.items > 0 && (one.items == 0 || other.oldest > one.oldest) {
+            if second_stats.items > 0
+                && (first_stats.items == 0 || second_stats.oldest > first_stats.oldest)
+            {
                 current = QueueLocation::Second;
             }
         }
+
         Ok(Self {
             component: component.clone(),
             key: key.clone(),
@@ -171,26 +179,33 @@ impl QueuePair {
             parked: ParkedQueues::new(payload_format),
             order: PairOrder::default(),
             opened,
-            elders: Mutex::default(),
+            predecessors: Mutex::default(),
         })
     }
 
-    /// Makes this pair wait until `elder` is empty, if the payload format is ordered.
-    pub(super) fn go_behind(&self, elder: Arc<Self>) {
+    /// Makes this pair wait until `predecessor` is empty, if the payload format is ordered.
+    pub(super) fn wait_behind(&self, predecessor: Arc<Self>) {
         if self.payload_format.is_ordered() {
-            let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
-            elders.push(elder);
+            let mut predecessors = self
+                .predecessors
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            predecessors.push(predecessor);
         }
     }
 
     /// Opens an existing queue that another node has handed off. It has no limits of its own,
     /// because its data was admitted under those of the other node.
-    pub(super) fn inherit(&self, log: &wal::Wal, place: QueueLocation) -> Result<(), wal::Error> {
+    pub(super) fn inherit(
+        &self,
+        wal: &wal::Wal,
+        location: QueueLocation,
+    ) -> Result<(), wal::Error> {
         let mut state = self.lock();
-        if state.inherited.iter().all(|(known, _)| *known != place) {
+        if state.inherited.iter().all(|(known, _)| *known != location) {
             let limits = wal::QueueLimits::default();
-            let queue = open_queue(log, &self.component, &self.key, place, limits)?;
-            state.inherited.push((place, queue));
+            let queue = open_queue(wal, &self.component, &self.key, location, limits)?;
+            state.inherited.push((location, queue));
             self.opened.push((self.component.clone(), self.key.clone()));
         }
         Ok(())
@@ -230,7 +245,7 @@ impl QueuePair {
     /// Opens and indexes all parked queues. Blocks.
     pub(super) fn load_parked(&self, wal: &wal::Wal) -> Result<(), wal::Error> {
         for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
-            let location = QueueLocation::of(&stats.name);
+            let location = QueueLocation::from_queue_name(&stats.name);
             if location.is_parked() && stats.name == self.key.queue_name(&self.component, location)
             {
                 self.open_parked(wal, location.level())?;
@@ -309,22 +324,28 @@ impl QueuePair {
             .collect()
     }
 
-    fn role(&self, place: QueueLocation) -> QueueRole {
+    fn role(&self, location: QueueLocation) -> QueueRole {
         let state = self.lock();
-        match state.queue(place.other()).map(wal::Queue::pending_records) {
+        match state
+            .queue(location.other())
+            .map(wal::Queue::pending_records)
+        {
             None | Some(0) => QueueRole::Alone,
-            Some(_) if place == state.current => QueueRole::Fresh,
+            Some(_) if location == state.current => QueueRole::Fresh,
             Some(_) => QueueRole::Backlog,
         }
     }
 
     /// Whether a queue must wait for an inherited queue, or for a backlog that would otherwise
     /// become too old for the backend.
-    fn must_wait(&self, place: QueueLocation) -> bool {
+    fn must_wait(&self, location: QueueLocation) -> bool {
         {
-            let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
-            elders.retain(|elder| elder.has_deliverable_data());
-            if !elders.is_empty() {
+            let mut predecessors = self
+                .predecessors
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            predecessors.retain(|predecessor| predecessor.has_deliverable_data());
+            if !predecessors.is_empty() {
                 return true;
             }
         }
@@ -332,12 +353,15 @@ impl QueuePair {
             return false;
         };
         let state = self.lock();
-        let other = state.queue(place.other());
-        place == state.current && other.and_then(age).is_some_and(|age| age > age_max * 3 / 2)
+        let other = state.queue(location.other());
+        location == state.current
+            && other
+                .and_then(oldest_age)
+                .is_some_and(|age| age > age_max * 3 / 2)
     }
 
     /// Whether a queue's backlog is old and large enough for fresh data to bypass it.
-    fn wants_split(&self, place: QueueLocation) -> bool {
+    fn wants_split(&self, location: QueueLocation) -> bool {
         let age_max = match self.payload_format.passing() {
             _ if self.catch_up == CatchUp::InOrder => return false,
             OvertakePolicy::Never => return false,
@@ -345,13 +369,13 @@ impl QueuePair {
             OvertakePolicy::Always => Duration::MAX,
         };
         let state = self.lock();
-        let Some(queue) = state.queue(place).filter(|_| place == state.current) else {
+        let Some(queue) = state.queue(location).filter(|_| location == state.current) else {
             return false;
         };
-        let is_old = age(queue).is_some_and(|age| age >= BACKLOG_AGE_MIN && age <= age_max);
+        let is_old = oldest_age(queue).is_some_and(|age| age >= BACKLOG_AGE_MIN && age <= age_max);
         if !is_old
             || state
-                .queue(place.other())
+                .queue(location.other())
                 .is_some_and(|other| other.pending_records() > 0)
         {
             return false;
@@ -362,11 +386,11 @@ impl QueuePair {
     }
 
     /// Redirects new data to the other queue. Blocks if that queue must be created.
-    fn split(&self, log: &wal::Wal, place: QueueLocation) -> Result<(), wal::Error> {
-        let mut made = None;
-        if place.other() == QueueLocation::Second && self.lock().second.is_none() {
-            made = Some(open_queue(
-                log,
+    fn split(&self, wal: &wal::Wal, location: QueueLocation) -> Result<(), wal::Error> {
+        let mut opened = None;
+        if location.other() == QueueLocation::Second && self.lock().second.is_none() {
+            opened = Some(open_queue(
+                wal,
                 &self.component,
                 &self.key,
                 QueueLocation::Second,
@@ -374,12 +398,12 @@ impl QueuePair {
             )?);
         }
         let mut state = self.lock();
-        if let Some(second) = made {
+        if let Some(second) = opened {
             state.first.share_budget(&second)?;
             state.second = Some(second);
             self.opened.push((self.component.clone(), self.key.clone()));
         }
-        state.current = place.other();
+        state.current = location.other();
         Ok(())
     }
 
@@ -389,8 +413,8 @@ impl QueuePair {
 }
 
 impl PairState {
-    fn queue(&self, place: QueueLocation) -> Option<&wal::Queue> {
-        match place {
+    fn queue(&self, location: QueueLocation) -> Option<&wal::Queue> {
+        match location {
             QueueLocation::First => Some(&self.first),
             QueueLocation::Second => self.second.as_ref(),
             QueueLocation::Inherited(_) | QueueLocation::Parked(_) => None,
@@ -400,18 +424,18 @@ impl PairState {
 
 /// Opens a queue within its destination's share of the WAL.
 fn open_queue(
-    log: &wal::Wal,
+    wal: &wal::Wal,
     destination: &Arc<str>,
     key: &QueueKey,
-    place: QueueLocation,
+    location: QueueLocation,
     limits: wal::QueueLimits,
 ) -> Result<wal::Queue, wal::Error> {
-    let queue = log.queue(&key.queue_name(destination, place), limits)?;
+    let queue = wal.queue(&key.queue_name(destination, location), limits)?;
     queue.join_pool(wal::Pool::Destination(destination.clone()))?;
     Ok(queue)
 }
 
 /// The age of a queue's oldest record.
-fn age(queue: &wal::Queue) -> Option<Duration> {
+fn oldest_age(queue: &wal::Queue) -> Option<Duration> {
     SystemTime::now().duration_since(queue.oldest()?).ok()
 }

@@ -26,8 +26,9 @@ pub fn partition_record(
     partitions: NonZeroU32,
 ) -> Result<Vec<(u32, wal::Record)>, RecordError> {
     let stored = record::decode(whole)?;
-    let (body, count) = (stored.plain()?, u64::from(partitions.get()));
-    let parts = match PayloadFormat::of(family, signal) {
+    let body = stored.plain()?;
+    let count = u64::from(partitions.get());
+    let parts = match PayloadFormat::for_signal(family, signal) {
         PayloadFormat::Otlp(signal) => split_otlp(signal, &body, count),
         PayloadFormat::Prometheus => split_series(body, count),
         PayloadFormat::Loki => split_streams(&body, count),
@@ -35,10 +36,12 @@ pub fn partition_record(
             vec![(xxh64(&body, 0) % count, whole.items, body)]
         }
     };
+
     if parts.len() < 2 {
         let partition = parts.first().map_or(0, |part| part.0 as u32);
         return Ok(vec![(partition, whole.clone())]);
     }
+
     let context = BatchContext {
         merging: stored.merging,
         own: stored.own,
@@ -75,7 +78,7 @@ fn split_otlp(signal: protos::Signal, body: &Bytes, count: u64) -> Vec<Partition
     } else {
         protos::split(signal, body, SplitGranularity::Resource, |resource| {
             // The highest bit is a flag that can change while the series stay the same.
-            (otlp_series::identify(Resource::new(resource)) & (u64::MAX >> 1)) % count
+            (otlp_series::hash_resource(Resource::new(resource)) & (u64::MAX >> 1)) % count
         })
     };
     let parts = parts.into_iter();

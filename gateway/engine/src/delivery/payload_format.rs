@@ -65,7 +65,7 @@ const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl PayloadFormat {
     /// The format of a queue for this signal.
-    pub(super) fn of(family: PayloadFamily, signal: batch::Signal) -> Self {
+    pub(super) fn for_signal(family: PayloadFamily, signal: batch::Signal) -> Self {
         match (family, signal.otlp()) {
             (PayloadFamily::Otlp, Some(signal)) => Self::Otlp(signal),
             (PayloadFamily::Prometheus, _) => Self::Prometheus,
@@ -191,6 +191,7 @@ impl PayloadFormat {
                 value,
             })
         };
+
         match self {
             Self::Prometheus => {
                 for series in prometheus::series(body) {
@@ -225,6 +226,7 @@ impl PayloadFormat {
             items,
             boundary,
         };
+
         match self {
             Self::Otlp(Signal::Metrics) => otlp_series::points(body)
                 .map(|(identity, _)| ItemRun {
@@ -281,7 +283,7 @@ impl PayloadFormat {
             }
             Self::Profile => return Vec::new(),
         };
-        let mut ends = sums(parts.iter().map(|part| part.items));
+        let mut ends = running_totals(parts.iter().map(|part| part.items));
         ends.pop();
         ends
     }
@@ -300,7 +302,8 @@ pub(crate) struct Sample {
 /// The numbers of the samples that are older than an earlier one of their series, or have the same
 /// timestamp and another value. Most backends reject these.
 pub(super) fn late_samples(samples: &[Sample]) -> HashSet<u64> {
-    let (mut late, mut newest) = (HashSet::new(), HashMap::new());
+    let mut late = HashSet::new();
+    let mut newest = HashMap::new();
     for (item, sample) in (0..).zip(samples) {
         let last = newest.entry(sample.series).or_insert(sample);
         if sample.time < last.time || sample.time == last.time && sample.value != last.value {
@@ -313,7 +316,7 @@ pub(super) fn late_samples(samples: &[Sample]) -> HashSet<u64> {
 }
 
 /// The running totals of the numbers.
-fn sums(numbers: impl Iterator<Item = u64>) -> Vec<u64> {
+fn running_totals(numbers: impl Iterator<Item = u64>) -> Vec<u64> {
     let mut sum = 0;
     let add = |number| {
         sum += number;
@@ -334,7 +337,7 @@ mod tests {
     const FORM: PayloadFormat = PayloadFormat::Otlp(Signal::Logs);
 
     /// A request with this many records in each scope of each resource.
-    fn logs(resources: &[&[u64]]) -> Bytes {
+    fn logs_request(resources: &[&[u64]]) -> Bytes {
         let mut number = 0;
         let mut scope = |records: &u64| ScopeLogs {
             log_records: (0..*records)
@@ -359,7 +362,7 @@ mod tests {
         request.encode_to_vec().into()
     }
 
-    fn numbers(body: &Bytes) -> Vec<u64> {
+    fn record_numbers(body: &Bytes) -> Vec<u64> {
         let request = ExportLogsServiceRequest::decode(body.clone()).unwrap();
         let resources = request.resource_logs.into_iter();
         let scopes = resources.flat_map(|resource| resource.scope_logs);
@@ -383,7 +386,7 @@ mod tests {
                 OvertakePolicy::Never,
             ),
         ] {
-            let payload_format = PayloadFormat::of(family, signal.into());
+            let payload_format = PayloadFormat::for_signal(family, signal.into());
             assert_eq!(payload_format.passing(), expected, "{payload_format:?}");
             assert!(!payload_format.is_ordered() || expected == OvertakePolicy::Never);
         }
@@ -391,20 +394,20 @@ mod tests {
 
     #[test]
     fn select_copies_exactly_the_wanted_items() {
-        let body = logs(&[&[3, 1], &[2]]);
+        let body = logs_request(&[&[3, 1], &[2]]);
         for start in 0..6 {
             for end in start + 1..=6 {
                 let cut = FORM.select(&body, |item| (start..end).contains(&item));
-                assert_eq!(numbers(&cut), (start..end).collect::<Vec<_>>());
+                assert_eq!(record_numbers(&cut), (start..end).collect::<Vec<_>>());
             }
         }
         let odd = FORM.select(&body, |item| item % 2 == 1);
-        assert_eq!(numbers(&odd), [1, 3, 5]);
+        assert_eq!(record_numbers(&odd), [1, 3, 5]);
     }
 
     #[test]
     fn each_scope_is_a_run() {
-        let runs = FORM.runs(&logs(&[&[3, 1], &[2]]));
+        let runs = FORM.runs(&logs_request(&[&[3, 1], &[2]]));
         let found: Vec<_> = runs.iter().map(|run| (run.items, run.boundary)).collect();
         let expected = [
             (3, SplitBoundary::Origin),
@@ -416,14 +419,14 @@ mod tests {
 
     #[test]
     fn splits_by_bytes() {
-        let body = logs(&[&[100]]);
+        let body = logs_request(&[&[100]]);
         let half = NonZeroU64::new(body.len() as u64 / 2).unwrap();
         let split_points = FORM.split_points(&body, half);
         assert!(
             matches!(split_points[..], [at] | [at, _] if (30..70).contains(&at)),
             "{split_points:?}"
         );
-        let singly = FORM.split_points(&logs(&[&[3]]), NonZeroU64::MIN);
+        let singly = FORM.split_points(&logs_request(&[&[3]]), NonZeroU64::MIN);
         assert_eq!(singly, [1, 2]);
     }
 }

@@ -151,6 +151,7 @@ impl QueuePermits {
                 Some(permit) = self.destination.acquire_for_rank(rank) => Ok(permit),
             }
         };
+
         let reused = async {
             let (sender, receiver) = oneshot::channel();
             *self
@@ -159,6 +160,7 @@ impl QueuePermits {
                 .unwrap_or_else(PoisonError::into_inner) = Some(sender);
             receiver.await
         };
+
         // None of the semaphores is ever closed.
         let (permit, requests) = tokio::select! {
             biased;
@@ -187,7 +189,8 @@ mod tests {
     #[test]
     fn each_queue_gets_one_permit_while_a_slow_queue_holds_the_shared_ones() {
         let destination = DestinationPermits::new(10);
-        let (slow, quiet) = (destination.for_queue(), destination.for_queue());
+        let slow = destination.for_queue();
+        let quiet = destination.for_queue();
         let held = acquire_all(&slow);
         assert_eq!((held.len(), acquire_all(&quiet).len()), (10, 1));
         drop(held);
@@ -225,7 +228,8 @@ mod tests {
                 .acquire_weighted(queues[index].1, None)
                 .boxed()
         };
-        let (mut waiting, mut sent) = ([acquire(0), acquire(1)], [0, 0]);
+        let mut waiting = [acquire(0), acquire(1)];
+        let mut sent = [0, 0];
         for _ in 0..100 {
             let mut in_flight = Vec::new();
             for (index, request) in waiting.iter_mut().enumerate() {

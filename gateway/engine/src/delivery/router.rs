@@ -273,6 +273,7 @@ impl ShardRouter {
         let PeerError::Unreachable(reason) = &failure else {
             return self.handle_failure(owner, shard, failure).await;
         };
+
         drop(lease);
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
@@ -280,8 +281,10 @@ impl ShardRouter {
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;
         };
+
         // The keys of a failed member are spread over all others.
-        let (failure, fingerprint) = (&failure, current.fingerprint());
+        let failure = &failure;
+        let fingerprint = current.fingerprint();
         let shards = self.split(&shard, ring, me)?.into_iter();
         let tasks = shards.map(|(successor, shard)| async move {
             if successor == me {
@@ -317,6 +320,7 @@ impl ShardRouter {
                 Refusal::unavailable("owner", message)
             }
         };
+
         let items = shard.items();
         let may_fail_over = !self.format.is_ordered(shard.signal())
             || (has_responded && self.cluster.runs_other_configuration(owner));
@@ -325,6 +329,7 @@ impl ShardRouter {
             self.failovers.inc_by(items);
             return Ok(accepted);
         }
+
         // Counted here because this node responds to the client.
         let tenant = &shard.context.tenant;
         self.intake
@@ -369,15 +374,18 @@ impl ShardRouter {
             );
             return Err(Refusal::unavailable("no_consumer", message));
         }
+
         if let Some(ring) = request.ring {
             self.cluster.wait_for_handover_to(ring).await;
         }
+
         // The peer has validated the request, so a failure here is not the client's fault.
         let payload = self.format.decode(signal, request.body);
         let payload = payload.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
         // Lets the other shards of the call be validated first. Their commits then follow each other
         // closely enough to share an fsync.
         yield_now().await;
+
         let context = BatchContext {
             tenant: request.tenant,
             metadata: request.metadata,

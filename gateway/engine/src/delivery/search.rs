@@ -62,41 +62,49 @@ pub enum SearchError {
 ///
 /// # Errors
 /// If the WAL cannot be read.
-pub fn search_queues(log: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, SearchError> {
-    let (mut left, mut found) = (BYTES_MAX, QueueSearchResult::default());
-    for stats in log.queues() {
+pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, SearchError> {
+    let mut remaining_bytes = BYTES_MAX;
+    let mut result = QueueSearchResult::default();
+    for stats in wal.queues() {
         let Some((component, key)) = QueueKey::parse(&stats.name) else {
             continue;
         };
         if key.signal != Signal::Traces || stats.items == 0 {
             continue;
         }
-        let Some(queue) = log.find_queue(&stats.name) else {
+        let Some(queue) = wal.find_queue(&stats.name) else {
             continue;
         };
+
         let mut next = Some(wal::Position::default());
         while let Some(from) = next {
-            if left == 0 {
-                return Ok(found);
+            if remaining_bytes == 0 {
+                return Ok(result);
             }
-            let (records, after) = queue.peek(from, STEP_BYTES.min(left))?;
+            let (records, after) = queue.peek(from, STEP_BYTES.min(remaining_bytes))?;
             next = after;
             for record in records {
-                left = left.saturating_sub(record.payload.len());
+                remaining_bytes = remaining_bytes.saturating_sub(record.payload.len());
                 let batch = batch_of(&key, &record)?;
                 let body = batch.payload.otlp().ok().and_then(|otlp| otlp.bytes().ok());
-                let spans = body.map_or(0, |body| count(&body, trace));
+                let spans = body.map_or(0, |body| count_spans(&body, trace));
                 if spans > 0 {
-                    add(&mut found.owing, component, spans, record.accepted_at);
+                    add_pending_spans(&mut result.owing, component, spans, record.accepted_at);
                 }
             }
         }
     }
-    found.is_whole = true;
-    Ok(found)
+
+    result.is_whole = true;
+    Ok(result)
 }
 
-fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: SystemTime) {
+fn add_pending_spans(
+    owing: &mut Vec<PendingSpans>,
+    component: &str,
+    spans: usize,
+    since: SystemTime,
+) {
     match owing.iter_mut().find(|known| known.component == component) {
         Some(known) => {
             known.spans += spans;
@@ -115,7 +123,7 @@ fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: Syst
 /// # Errors
 /// If the dead letters cannot be read at the moment.
 pub async fn dead_lettered(
-    log: &wal::Wal,
+    wal: &wal::Wal,
     trace: &TraceId,
 ) -> Result<Vec<DeadLettered>, super::DeadLetterError> {
     let selection = DeadLetterSelection {
@@ -123,9 +131,9 @@ pub async fn dead_lettered(
         ..DeadLetterSelection::default()
     };
     let mut found = Vec::new();
-    let mut scan = DeadLetters::new(log.clone()).scan(&selection);
+    let mut scan = DeadLetters::new(wal.clone()).scan(&selection);
     while let Some((component, letter)) = scan.next_letter().await? {
-        let spans = letter.plain().map_or(0, |body| count(&body, trace));
+        let spans = letter.plain().map_or(0, |body| count_spans(&body, trace));
         if spans > 0 {
             found.push(DeadLettered {
                 component,
@@ -150,7 +158,7 @@ impl StoredRecord {
 }
 
 /// Counts the spans of a trace in an OTLP request.
-fn count(body: &[u8], trace: &TraceId) -> usize {
+fn count_spans(body: &[u8], trace: &TraceId) -> usize {
     let scopes = protos::resources(body).flat_map(|resource| resource.scopes());
     let spans = scopes
         .flat_map(|scope| scope.entries())

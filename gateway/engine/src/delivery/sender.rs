@@ -80,18 +80,20 @@ impl QueueSender {
         destination: Arc<dyn Destination>,
     ) -> Self {
         let name = ctx.id().clone();
-        Self::of(PayloadFamily::Otlp, name, ctx, settings, destination)
+        Self::for_family(PayloadFamily::Otlp, name, ctx, settings, destination)
     }
 
     /// Creates a sender of any payload family, whose queues are named after `name`.
-    pub fn of(
+    pub fn for_family(
         family: PayloadFamily,
         name: impl Into<QueueName>,
         ctx: ComponentContext,
         settings: DeliverySettings,
         destination: Arc<dyn Destination>,
     ) -> Self {
-        let (queues, opened, pauses) = (Mutex::default(), Arc::default(), Arc::default());
+        let queues = Mutex::default();
+        let opened = Arc::default();
+        let pauses = Arc::default();
         Self {
             ctx,
             name: name.into(),
@@ -178,14 +180,15 @@ impl QueueSender {
     /// Waits until the destination is ready or `stop` is cancelled.
     async fn until_ready(&self, stop: &CancellationToken) {
         let mut backoff = READY_BACKOFF;
-        let (name, mut told) = (self.name(), String::new());
+        let name = self.name();
+        let mut logged_reason = String::new();
         while let Err(reason) = self.destination.ready() {
             let reason = reason.to_string();
-            if reason != told {
+            if reason != logged_reason {
                 let component = self.ctx.id();
                 tracing::error!(%component, "exporter is not ready; queuing data in the WAL: {reason}");
                 self.pauses.begin(&self.ctx, &name, reason.clone());
-                told = reason;
+                logged_reason = reason;
             }
             if stop
                 .run_until_cancelled(sleep(backoff.next_delay()))
@@ -206,10 +209,10 @@ impl QueueSender {
         permits: QueuePermits,
         bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
-        let location = batch::QueueLocation::of(queue.name());
+        let location = batch::QueueLocation::from_queue_name(queue.name());
         RequestSender {
             component: self.name(),
-            payload_format: PayloadFormat::of(self.family, key.signal),
+            payload_format: PayloadFormat::for_signal(self.family, key.signal),
             limit: limit.clone(),
             key: key.clone(),
             destination: self.destination.clone(),
@@ -231,13 +234,13 @@ impl QueueSender {
 
     fn consumer(
         &self,
-        context: RequestSender,
+        sender: RequestSender,
         queue: wal::Queue,
         slot: QueueSlot,
         settings: &QueueSettings,
         is_sparse: bool,
     ) -> QueueConsumer {
-        let is_ordered = context.payload_format.is_ordered() && !settings.accepts_out_of_order;
+        let is_ordered = sender.payload_format.is_ordered() && !settings.accepts_out_of_order;
         QueueConsumer {
             order: is_ordered
                 .then(|| RecordOrder::new(self.ctx.services(), &self.name, &queue, &slot))
@@ -245,7 +248,7 @@ impl QueueSender {
             ctx: self.ctx.clone(),
             queue,
             slot,
-            context,
+            sender,
             settings: settings.clone(),
             retry: self.settings.retry.clone(),
             pauses: self.pauses.clone(),
@@ -260,19 +263,21 @@ impl QueueSender {
 
     /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
-        let (log, name) = (self.ctx.services().wal(), self.name());
+        let wal = self.ctx.services().wal();
+        let name = self.name();
         let mut additional: Vec<(Owned, batch::QueueLocation)> = Vec::new();
-        for stats in log.iter_queues() {
+        for stats in wal.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
-            let place = batch::QueueLocation::of(&stats.name);
-            if place.is_inherited() || place.is_parked() {
-                additional.push(((Arc::from(owner), key.clone()), place));
+            let location = batch::QueueLocation::from_queue_name(&stats.name);
+            if location.is_inherited() || location.is_parked() {
+                additional.push(((Arc::from(owner), key.clone()), location));
             }
+
             if *owner == *name {
                 self.pair(&key).await?;
-            } else if stats.items > 0 && self.name.inherits(log, owner) {
+            } else if stats.items > 0 && self.name.inherits(wal, owner) {
                 let owner: Arc<str> = owner.into();
                 if lock(&self.queues).contains_key(&(owner.clone(), key.clone())) {
                     continue;
@@ -282,14 +287,17 @@ impl QueueSender {
                     "sending the queued data of a removed endpoint"
                 );
                 let own = self.pair(&key).await?;
-                own.go_behind(self.pair_of(owner, &key).await?);
+                own.wait_behind(self.pair_of(owner, &key).await?);
             }
         }
-        for (owned, place) in additional {
+
+        for (owned, location) in additional {
             let pair = lock(&self.queues).get(&owned).cloned();
             match pair {
-                Some(pair) if place.is_parked() => drop(pair.open_parked(log, place.level())?),
-                Some(pair) => pair.inherit(log, place)?,
+                Some(pair) if location.is_parked() => {
+                    drop(pair.open_parked(wal, location.level())?)
+                }
+                Some(pair) => pair.inherit(wal, location)?,
                 None => {}
             }
         }
@@ -302,12 +310,12 @@ impl QueueSender {
     }
 
     async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
-        let of = (owner, key.clone());
-        if let Some(pair) = lock(&self.queues).get(&of) {
+        let owned = (owner, key.clone());
+        if let Some(pair) = lock(&self.queues).get(&owned) {
             return Ok(pair.clone());
         }
-        let charge = self.ctx.services().queue_memory().charge_queue(&of.0);
-        self.open_pair(of, charge).await
+        let charge = self.ctx.services().queue_memory().charge_queue(&owned.0);
+        self.open_pair(owned, charge).await
     }
 
     /// Returns the queues for new data, if there is memory for them and their consumer.
@@ -332,19 +340,20 @@ impl QueueSender {
 
     async fn open_pair(
         &self,
-        of: Owned,
+        owned: Owned,
         charge: QueueCharge,
     ) -> Result<Arc<QueuePair>, wal::Error> {
         // A batch can arrive before `run` starts.
         self.name.register_shared_name(self.ctx.services());
-        let log = self.ctx.services().wal().clone();
-        let payload_format = PayloadFormat::of(self.family, of.1.signal);
-        let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
-        let (name, key) = of.clone();
+        let wal = self.ctx.services().wal().clone();
+        let payload_format = PayloadFormat::for_signal(self.family, owned.1.signal);
+        let settings = self.settings.queue.clone();
+        let opened = self.opened.clone();
+        let (name, key) = owned.clone();
         // Creating a queue blocks on an fsync.
         let open = move || {
             QueuePair::open(
-                &log,
+                &wal,
                 &name,
                 &key,
                 payload_format,
@@ -359,16 +368,16 @@ impl QueueSender {
             self.ctx
                 .services()
                 .tenants()
-                .attach_queue(&of.1.tenant, &queue);
+                .attach_queue(&owned.1.tenant, &queue);
         }
 
         let mut queues = lock(&self.queues);
-        if let Some(pair) = queues.get(&of) {
+        if let Some(pair) = queues.get(&owned) {
             // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
         }
-        queues.insert(of.clone(), pair.clone());
-        self.opened.push(of);
+        queues.insert(owned.clone(), pair.clone());
+        self.opened.push(owned);
         Ok(pair)
     }
 
@@ -437,8 +446,9 @@ impl QueueSender {
         body: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
-        let (metadata, context) = (RequestMetadata::default(), batch::BatchContext::default());
-        let record = record::encode(&plain(body), items, &metadata, &context);
+        let metadata = RequestMetadata::default();
+        let context = batch::BatchContext::default();
+        let record = record::encode(&plain_frame(body), items, &metadata, &context);
         self.stage_record(key, record).await
     }
 
@@ -457,7 +467,7 @@ impl QueueSender {
             merging: Some(MergeSettings::NONE),
             ..batch::BatchContext::default()
         };
-        let record = record::encode(&plain(body), 1, headers, &context);
+        let record = record::encode(&plain_frame(body), 1, headers, &context);
         self.stage_record(key, record).await
     }
 
@@ -501,8 +511,10 @@ impl QueueSender {
                 merged_request::compress(plain.map_err(unreadable)?, self.settings.codec).await
             }
         };
+
         let tenant = batch.context.tenant.clone();
-        let (signal, items) = (batch.signal(), batch.items());
+        let signal = batch.signal();
+        let items = batch.items();
         let request = ExportRequest {
             signal,
             frame,
@@ -518,6 +530,7 @@ impl QueueSender {
             again: false,
             attempt: 0,
         };
+
         let verdict = self.destination.send(request).await;
         if matches!(verdict, DeliveryVerdict::Delivered) {
             self.ctx
@@ -535,8 +548,8 @@ impl QueueSender {
         items: u64,
         tenant: &Tenant,
     ) -> Result<StagedWrites, Refusal> {
-        let arrivals = DeliveryCounter::new(&self.ctx);
-        let later = |after: Option<Duration>, message: String| {
+        let counter = DeliveryCounter::new(&self.ctx);
+        let retry_later = |after: Option<Duration>, message: String| {
             let retry_after = after.unwrap_or(Refusal::RETRY_AFTER);
             let kind = RefusalKind::Unavailable { retry_after };
             Err(Refusal {
@@ -545,14 +558,15 @@ impl QueueSender {
                 message: message.into(),
             })
         };
+
         match verdict {
             DeliveryVerdict::Delivered => {
-                arrivals.delivered(signal, tenant, items);
+                counter.delivered(signal, tenant, items);
                 Ok(StagedWrites::nothing())
             }
             DeliveryVerdict::Partial { rejected, message } => {
                 let rejected = rejected.min(items);
-                arrivals.partly(signal, tenant, items, rejected, "partial_success");
+                counter.partly_delivered(signal, tenant, items, rejected, "partial_success");
                 Ok(StagedWrites {
                     rejected,
                     rejection: Some(message),
@@ -568,18 +582,19 @@ impl QueueSender {
                 reason,
                 ..
             } => {
-                arrivals.partly(signal, tenant, items, dropped.min(items), reason);
+                counter.partly_delivered(signal, tenant, items, dropped.min(items), reason);
                 Ok(StagedWrites::nothing())
             }
             DeliveryVerdict::Retry { after, message, .. }
             | DeliveryVerdict::Throttled { after, message }
             | DeliveryVerdict::Unanswered { after, message }
-            | DeliveryVerdict::Failed { after, message } => later(after, message),
+            | DeliveryVerdict::Failed { after, message } => retry_later(after, message),
             DeliveryVerdict::Pause { message } | DeliveryVerdict::Unready { message } => {
-                later(None, message)
+                retry_later(None, message)
             }
             DeliveryVerdict::TooLarge { message } => {
-                let (kind, message) = (RefusalKind::TooLarge, message.into());
+                let kind = RefusalKind::TooLarge;
+                let message = message.into();
                 Err(Refusal {
                     kind,
                     reason: "too_large",
@@ -636,7 +651,7 @@ impl Consumer for QueueSender {
 }
 
 /// Wraps an uncompressed body.
-fn plain(body: Bytes) -> OtlpFrame {
+fn plain_frame(body: Bytes) -> OtlpFrame {
     OtlpFrame {
         codec: Codec::Identity,
         plain_length: body.len() as u64,

@@ -20,7 +20,7 @@ pub(super) fn for_record(
         } else {
             !value.is_empty() && value == tenant.bare_name()
         };
-        names_tenant || contains(forwarded, name)
+        names_tenant || contains_ignoring_case(forwarded, name)
     })
 }
 
@@ -32,11 +32,11 @@ pub(super) fn for_request(
 ) -> RequestMetadata {
     let pairs = stored
         .resolve(tenant)
-        .filter(|(name, _)| contains(forwarded, name));
+        .filter(|(name, _)| contains_ignoring_case(forwarded, name));
     RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
-fn contains(names: &[String], name: &str) -> bool {
+fn contains_ignoring_case(names: &[String], name: &str) -> bool {
     names.iter().any(|other| other.eq_ignore_ascii_case(name))
 }
 

@@ -45,11 +45,11 @@ use crate::{
 /// A backend with scripted responses that records what it accepts.
 #[derive(Default)]
 struct ScriptedBackend {
-    answers: Mutex<VecDeque<DeliveryVerdict>>,
+    verdicts: Mutex<VecDeque<DeliveryVerdict>>,
     /// Requests with more items are too large; 0 is unlimited.
     items_max: u64,
     /// Requests with more items get a retryable error; 0 is unlimited.
-    later_above: u64,
+    busy_above: u64,
     /// Whether every request gets a retryable error.
     down: AtomicBool,
     /// Records from this number on get no response; 0 disables that.
@@ -61,18 +61,18 @@ struct ScriptedBackend {
     /// Records that cause an internal error.
     breaks: Vec<u64>,
     /// The response to a request that may be a duplicate.
-    to_repetitions: Option<DeliveryVerdict>,
+    duplicate_verdict: Option<DeliveryVerdict>,
     requests: Mutex<Vec<ExportRequest>>,
     taken: Mutex<Vec<u64>>,
-    under_way: AtomicUsize,
-    under_way_max: AtomicUsize,
+    in_flight_requests: AtomicUsize,
+    in_flight_max: AtomicUsize,
 }
 
 impl ScriptedBackend {
-    fn answering(answers: impl IntoIterator<Item = DeliveryVerdict>) -> Arc<Self> {
-        let answers = Mutex::new(answers.into_iter().collect());
+    fn with_verdicts(verdicts: impl IntoIterator<Item = DeliveryVerdict>) -> Arc<Self> {
+        let verdicts = Mutex::new(verdicts.into_iter().collect());
         Arc::new(Self {
-            answers,
+            verdicts,
             ..Self::default()
         })
     }
@@ -87,7 +87,7 @@ impl ScriptedBackend {
         let requests = self.requests.lock().unwrap();
         requests
             .iter()
-            .map(|request| (request.tenant.to_string(), numbers(request)))
+            .map(|request| (request.tenant.to_string(), request_numbers(request)))
             .collect()
     }
 }
@@ -95,27 +95,29 @@ impl ScriptedBackend {
 impl Destination for ScriptedBackend {
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
-            let now = self.under_way.fetch_add(1, Ordering::Relaxed) + 1;
-            self.under_way_max.fetch_max(now, Ordering::Relaxed);
+            let now = self.in_flight_requests.fetch_add(1, Ordering::Relaxed) + 1;
+            self.in_flight_max.fetch_max(now, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
-            self.under_way.fetch_sub(1, Ordering::Relaxed);
+            self.in_flight_requests.fetch_sub(1, Ordering::Relaxed);
+
             let refused = !self.refuses.is_empty() && request.tenant.as_str() == self.refuses;
             let refused = refused
                 || self.down.load(Ordering::Relaxed)
-                || (self.later_above > 0 && request.items > self.later_above);
+                || (self.busy_above > 0 && request.items > self.busy_above);
             let too_large = self.items_max > 0 && request.items > self.items_max;
-            let numbers = numbers(&request);
+            let numbers = request_numbers(&request);
             let is_bad = numbers.iter().any(|number| self.bad.contains(number));
             let breaks = numbers.iter().any(|number| self.breaks.contains(number));
             let repeated = request.again;
             self.requests.lock().unwrap().push(request);
+
             if breaks {
                 return DeliveryVerdict::Failed {
                     after: None,
                     message: "panic: out of range".into(),
                 };
             }
-            if repeated && let Some(verdict) = self.to_repetitions.clone() {
+            if repeated && let Some(verdict) = self.duplicate_verdict.clone() {
                 return verdict;
             }
             let stalls_from = self.stalls_from.load(Ordering::Relaxed);
@@ -126,25 +128,26 @@ impl Destination for ScriptedBackend {
                 return DeliveryVerdict::refused("invalid", "something in it\nis bad");
             }
             if refused {
-                return later();
+                return busy_verdict();
             }
             if too_large {
                 return DeliveryVerdict::TooLarge {
                     message: "too large".into(),
                 };
             }
-            let answer = self.answers.lock().unwrap().pop_front();
-            let answer = answer.unwrap_or(DeliveryVerdict::Delivered);
-            if answer == DeliveryVerdict::Delivered {
+
+            let verdict = self.verdicts.lock().unwrap().pop_front();
+            let verdict = verdict.unwrap_or(DeliveryVerdict::Delivered);
+            if verdict == DeliveryVerdict::Delivered {
                 self.taken.lock().unwrap().extend(numbers);
             }
-            answer
+            verdict
         })
     }
 }
 
 /// The numbers of a request's records, which are stored as their timestamps.
-fn numbers(request: &ExportRequest) -> Vec<u64> {
+fn request_numbers(request: &ExportRequest) -> Vec<u64> {
     let plain = request
         .frame
         .codec
@@ -199,11 +202,11 @@ impl DeliveryFixture {
     }
 
     fn in_folder(
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
         backend: &Arc<ScriptedBackend>,
         settings: DeliverySettings,
     ) -> Self {
-        Self::start(folder, wal::Options::new(""), backend, settings)
+        Self::start(directory, wal::Options::new(""), backend, settings)
     }
 
     /// A rig with these WAL options and a temporary directory.
@@ -216,18 +219,18 @@ impl DeliveryFixture {
     }
 
     fn start(
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
         mut options: wal::Options,
         backend: &Arc<ScriptedBackend>,
         settings: DeliverySettings,
     ) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::start());
-        options.path = folder.path().to_owned();
+        options.path = directory.path().to_owned();
         services.open(wal::Wal::open(options).unwrap());
         let ctx = ComponentContext::alone("otelcol.exporter.otlp.x", services.clone());
         let sender = Arc::new(QueueSender::new(ctx.clone(), settings, backend.clone()));
         Self {
-            folder,
+            folder: directory,
             services,
             ctx,
             sender,
@@ -237,7 +240,8 @@ impl DeliveryFixture {
     }
 
     fn run(&mut self) {
-        let (sender, stop) = (self.sender.clone(), self.stop.clone());
+        let sender = self.sender.clone();
+        let stop = self.stop.clone();
         self.running = Some(tokio::spawn(async move { sender.run(stop).await }));
     }
 
@@ -319,13 +323,13 @@ fn settings() -> DeliverySettings {
     }
 }
 
-fn later() -> DeliveryVerdict {
+fn busy_verdict() -> DeliveryVerdict {
     DeliveryVerdict::retry(RetryCause::Busy, None, "unavailable")
 }
 
 #[tokio::test(start_paused = true)]
 async fn queued_records_are_merged_in_order() {
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..10 {
         rig.submit("a", logs([2 * number, 2 * number + 1]), 2)
@@ -350,7 +354,13 @@ async fn queued_records_are_merged_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_keeps_request_bounds_and_starts_with_one_request() {
-    let backend = ScriptedBackend::answering([later(), later(), later(), later(), later()]);
+    let backend = ScriptedBackend::with_verdicts([
+        busy_verdict(),
+        busy_verdict(),
+        busy_verdict(),
+        busy_verdict(),
+        busy_verdict(),
+    ]);
     let merging = Some(MergeSettings {
         items: 2,
         items_max: 2,
@@ -366,9 +376,11 @@ async fn retry_keeps_request_bounds_and_starts_with_one_request() {
             .await
             .unwrap();
     }
+
     rig.run();
     let stats = rig.drained("a").await;
     assert_eq!(stats.delivered, 8);
+
     let attempts = backend.attempts();
     // Four concurrent requests fail, one retry fails, and then each of the four succeeds.
     assert_eq!(attempts.len(), 9, "{attempts:?}");
@@ -391,7 +403,7 @@ async fn retry_keeps_request_bounds_and_starts_with_one_request() {
 async fn retry_after_is_honoured() {
     let wait = Duration::from_secs(300);
     let busy = DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy");
-    let backend = ScriptedBackend::answering([busy]);
+    let backend = ScriptedBackend::with_verdicts([busy]);
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs([1]), 1).await.unwrap();
     let started = tokio::time::Instant::now();
@@ -413,19 +425,19 @@ async fn oversized_request_is_split_until_it_fits() {
     rig.run();
     let stats = rig.drained("").await;
     assert_eq!((stats.delivered, stats.dropped.len()), (10, 0));
-    let taken = backend.attempts().into_iter().map(|(_, numbers)| numbers);
-    let taken: Vec<u64> = taken
+    let sent = backend.attempts().into_iter().map(|(_, numbers)| numbers);
+    let sent: Vec<u64> = sent
         .filter(|numbers| numbers.len() <= 3)
         .flatten()
         .collect();
-    assert_eq!(taken, (0..10).collect::<Vec<_>>());
+    assert_eq!(sent, (0..10).collect::<Vec<_>>());
     rig.end().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn configured_maximums_hold_on_the_first_attempt() {
     for (items_max, request_bytes_max) in [(100, None), (0, Some(1100))] {
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         let mut limited = settings();
         limited.queue = Some(QueueSettings {
             merging: Some(MergeSettings {
@@ -457,7 +469,8 @@ async fn delivered_parts_are_not_resent() {
     let large = DeliveryVerdict::TooLarge {
         message: String::new(),
     };
-    let backend = ScriptedBackend::answering([large, DeliveryVerdict::Delivered, later()]);
+    let backend =
+        ScriptedBackend::with_verdicts([large, DeliveryVerdict::Delivered, busy_verdict()]);
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("", logs(0..100), 100).await.unwrap();
     rig.run();
@@ -477,7 +490,7 @@ async fn delivered_parts_are_not_resent() {
 #[tokio::test(start_paused = true)]
 async fn rejections_are_counted_by_reason() {
     let invalid = || DeliveryVerdict::refused("invalid", "bad");
-    let backend = ScriptedBackend::answering([
+    let backend = ScriptedBackend::with_verdicts([
         invalid(),
         DeliveryVerdict::Partial {
             rejected: 1,
@@ -507,8 +520,11 @@ async fn rejections_are_counted_by_reason() {
     ];
     assert_eq!(dropped, expected);
 
-    let kept = DeadLetters::new(rig.services.wal().clone()).items();
-    assert_eq!(kept[0].1, 5, "the partly rejected request is kept whole");
+    let dead_items = DeadLetters::new(rig.services.wal().clone()).items();
+    assert_eq!(
+        dead_items[0].1, 5,
+        "the partly rejected request is kept whole"
+    );
     rig.end().await;
 }
 
@@ -523,10 +539,12 @@ async fn invalid_data_of_one_client_does_not_affect_others() {
         let records = [10 * number, 10 * number + 1, 10 * number + 2];
         rig.submit("", logs(records), 3).await.unwrap();
     }
+
     rig.run();
     let stats = rig.drained("").await;
     let dead = stats.dropped.get("dead_lettered:invalid");
     assert_eq!((stats.delivered, dead), (11, Some(&1)));
+
     let attempts: Vec<_> = backend
         .attempts()
         .into_iter()
@@ -574,25 +592,25 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
 
     let letters = DeadLetters::new(rig.services.wal().clone());
     let all = DeadLetterSelection::default();
-    let kept = letters.list(&all).await.unwrap();
+    let listed = letters.list(&all).await.unwrap();
     assert_eq!(
-        (kept.len(), &*kept[0].component),
+        (listed.len(), &*listed[0].component),
         (1, "otelcol.exporter.otlp.x")
     );
-    let items: u64 = kept[0].letters.iter().map(|letter| letter.items).sum();
+    let items: u64 = listed[0].letters.iter().map(|letter| letter.items).sum();
     let mut found = Vec::new();
-    for letter in &kept[0].letters {
-        let words = "something in it\\nis bad";
-        assert_eq!((&*letter.reason, &*letter.words), ("invalid", words));
+    for letter in &listed[0].letters {
+        let message = "something in it\\nis bad";
+        assert_eq!((&*letter.reason, &*letter.words), ("invalid", message));
         assert_eq!(letter.key.tenant.as_str(), "a");
         found.extend(numbers_in(&letter.plain().unwrap()));
     }
     assert_eq!((items, found), (3, bad));
 
     // The letters survive a restart and are replayed once to a backend that now accepts them.
-    let folder = rig.end().await;
-    let backend = ScriptedBackend::answering([]);
-    let mut rig = DeliveryFixture::in_folder(folder, &backend, gzip);
+    let directory = rig.end().await;
+    let backend = ScriptedBackend::with_verdicts([]);
+    let mut rig = DeliveryFixture::in_folder(directory, &backend, gzip);
     rig.run();
     let letters = DeadLetters::new(rig.services.wal().clone());
     let other = DeadLetterSelection {
@@ -608,7 +626,8 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
         ids: [one].into(),
         ..DeadLetterSelection::default()
     };
-    let (first, again) = (letters.replay(&one).await, letters.replay(&one).await);
+    let first = letters.replay(&one).await;
+    let again = letters.replay(&one).await;
     assert!(first.unwrap().letters == 1 && again.unwrap().letters == 0);
     letters.replay(&all).await.unwrap();
     let stats = rig.drained("a").await;
@@ -636,10 +655,12 @@ async fn removed_dead_letters_stay_removed() {
     }
     rig.run();
     rig.drained("a").await;
+
     let letters = DeadLetters::new(rig.services.wal().clone());
-    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let ids: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
+    let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+    let ids: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
     assert_eq!(ids.len(), 6);
+
     let some = DeadLetterSelection {
         ids: [ids[1].clone(), ids[4].clone()].into(),
         ..DeadLetterSelection::default()
@@ -649,15 +670,16 @@ async fn removed_dead_letters_stay_removed() {
         items: 2,
     };
     assert_eq!(letters.remove(&some).await.unwrap(), moved);
-    let folder = rig.end().await;
-    let rig = DeliveryFixture::in_folder(folder, &backend, settings());
+
+    let directory = rig.end().await;
+    let rig = DeliveryFixture::in_folder(directory, &backend, settings());
     let letters = DeadLetters::new(rig.services.wal().clone());
-    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let mut left: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
+    let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+    let mut remaining: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
     let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
-    left.sort();
+    remaining.sort();
     expected.sort();
-    assert_eq!(left, expected);
+    assert_eq!(remaining, expected);
     rig.end().await;
 }
 
@@ -665,10 +687,10 @@ async fn removed_dead_letters_stay_removed() {
 async fn bisection_resumes_after_a_retryable_failure() {
     let invalid = || DeliveryVerdict::refused("invalid", "bad");
     // The request is rejected. Its first half is accepted; the second is retried and then rejected.
-    let backend = ScriptedBackend::answering([
+    let backend = ScriptedBackend::with_verdicts([
         invalid(),
         DeliveryVerdict::Delivered,
-        later(),
+        busy_verdict(),
         invalid(),
         invalid(),
     ]);
@@ -692,12 +714,14 @@ fn throttled_stream_does_not_delay_others() {
             message: "one stream gets too much".into(),
         };
         // Once on the main path and once off it.
-        let backend = ScriptedBackend::answering([throttled(), throttled()]);
+        let backend = ScriptedBackend::with_verdicts([throttled(), throttled()]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         clock::wait_for(rig.services.wal());
         rig.run();
+
         rig.submit("", logs([1, 2]), 2).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
+
         let mut other_stream = ExportLogsServiceRequest::decode(logs([3])).unwrap();
         let resource = other_stream.resource_logs[0]
             .resource
@@ -711,6 +735,7 @@ fn throttled_stream_does_not_delay_others() {
         rig.submit("", other_stream.encode_to_vec().into(), 1)
             .await
             .unwrap();
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(backend.taken(), [3], "{:?}", backend.attempts());
         assert_eq!(rig.drained("").await.delivered, 3);
@@ -720,11 +745,11 @@ fn throttled_stream_does_not_delay_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_credentials_never_drop_data() {
+async fn invalid_credentials_never_drop_data() {
     let refused = || DeliveryVerdict::Pause {
         message: "who are you?".into(),
     };
-    let backend = ScriptedBackend::answering(std::iter::repeat_with(refused).take(10));
+    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(refused).take(10));
     let mut bounded = settings();
     bounded.retry.max_elapsed = Some(Duration::from_secs(60));
     let mut rig = DeliveryFixture::new(&backend, bounded);
@@ -738,17 +763,17 @@ async fn wrong_credentials_never_drop_data() {
 
 #[tokio::test(start_paused = true)]
 async fn existing_queue_is_delivered_when_queueing_is_disabled() {
-    let mut rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
+    let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
     rig.submit("a", logs([1]), 1).await.unwrap();
-    let folder = {
+    let directory = {
         rig.run();
         rig.stop.cancel();
         rig.end().await
     };
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     let mut direct = settings();
     direct.queue = None;
-    let mut rig = DeliveryFixture::in_folder(folder, &backend, direct);
+    let mut rig = DeliveryFixture::in_folder(directory, &backend, direct);
     rig.run();
     rig.drained("a").await;
     rig.end().await;
@@ -756,7 +781,8 @@ async fn existing_queue_is_delivered_when_queueing_is_disabled() {
 
 #[tokio::test(start_paused = true)]
 async fn data_is_dropped_only_if_retry_settings_allow() {
-    let endless = || ScriptedBackend::answering(std::iter::repeat_with(later).take(10_000));
+    let endless =
+        || ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(10_000));
     let mut bounded = settings();
     bounded.retry.max_elapsed = Some(Duration::from_secs(60));
     let mut once = settings();
@@ -793,16 +819,16 @@ async fn failing_tenant_does_not_block_others() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_data_survives_a_restart() {
-    let backend = ScriptedBackend::answering(std::iter::repeat_with(later).take(1000));
+    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(1000));
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.run();
     rig.submit("a", logs([7, 8]), 2).await.unwrap();
     while backend.attempts().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let folder = rig.end().await;
-    let backend = ScriptedBackend::answering([]);
-    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
+    let directory = rig.end().await;
+    let backend = ScriptedBackend::with_verdicts([]);
+    let mut rig = DeliveryFixture::in_folder(directory, &backend, settings());
     assert_eq!(rig.stats("a").items, 2);
     rig.run();
     rig.drained("a").await;
@@ -814,7 +840,7 @@ async fn queued_data_survives_a_restart() {
 async fn full_queue_applies_backpressure() {
     let mut bounded = settings();
     bounded.queue.as_mut().unwrap().size = QueueSize::Requests(2);
-    let mut rig = DeliveryFixture::new(&ScriptedBackend::answering([]), bounded);
+    let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), bounded);
     for number in 0..2 {
         rig.submit("", logs([number]), 1).await.unwrap();
     }
@@ -831,7 +857,7 @@ async fn full_queue_applies_backpressure() {
 #[tokio::test(start_paused = true)]
 async fn without_a_queue_the_client_gets_the_backend_response() {
     let wait = Duration::from_secs(9);
-    let backend = ScriptedBackend::answering([
+    let backend = ScriptedBackend::with_verdicts([
         DeliveryVerdict::Delivered,
         DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy"),
         DeliveryVerdict::refused("invalid", "bad"),
@@ -858,7 +884,7 @@ async fn without_a_queue_the_client_gets_the_backend_response() {
 async fn frame_in_the_destination_codec_is_not_recompressed() {
     let mut gzip = settings();
     gzip.codec = Codec::Gzip;
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     let mut rig = DeliveryFixture::new(&backend, gzip);
     let plain = logs(0..5);
     let bytes = Codec::Gzip.compress_at(&plain, 9);
@@ -886,7 +912,7 @@ async fn frame_in_the_destination_codec_is_not_recompressed() {
 async fn waiting_for_a_permit_loses_no_record() {
     // Three consumers share two permits and merge nothing, so building a request is often cancelled
     // while it holds a record.
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     let mut narrow = settings();
     narrow.queue.as_mut().unwrap().consumers = 2;
     let mut rig = DeliveryFixture::new(&backend, narrow);
@@ -916,7 +942,7 @@ async fn waiting_for_a_permit_loses_no_record() {
 
 #[tokio::test]
 async fn tenant_limit_refuses_only_new_tenants() {
-    let rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
+    let rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
     rig.submit("real", logs([1]), 1).await.unwrap();
     rig.sender.fill(&Tenant::new("invented").unwrap());
     let refusal = rig.submit("new", logs([2]), 1).await.unwrap_err();
@@ -932,7 +958,7 @@ async fn tenant_limit_refuses_only_new_tenants() {
 fn log_backlog_is_sent_concurrently_only_if_its_timestamps_are_close() {
     clock::run(async {
         for (seconds_apart, concurrency) in [(1, 4), (3600, 1)] {
-            let backend = ScriptedBackend::answering([]);
+            let backend = ScriptedBackend::with_verdicts([]);
             let mut settings = settings();
             settings.queue.as_mut().unwrap().merging = Some(MergeSettings::NONE);
             let rig = DeliveryFixture::new(&backend, settings.clone());
@@ -944,7 +970,7 @@ fn log_backlog_is_sent_concurrently_only_if_its_timestamps_are_close() {
             clock::wait_for(rig.services.wal());
             rig.run();
             assert_eq!(rig.drained("a").await.delivered, 8);
-            assert_eq!(backend.under_way_max.load(Ordering::Relaxed), concurrency);
+            assert_eq!(backend.in_flight_max.load(Ordering::Relaxed), concurrency);
             rig.end().await;
         }
     });

@@ -181,10 +181,12 @@ impl Uplink {
         if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
             headers.insert(&REQUEST_ID_HEADER, id);
         }
+
         let was_corten = self.progress.is_enabled();
         if request.frame.codec != Codec::Identity || !was_corten || !self.may_use_zstd() {
             return UplinkEncoding::Configured;
         }
+
         let mut parts = std::mem::take(&mut request.preceding);
         parts.push(std::mem::take(&mut request.frame.bytes));
         let length: usize = parts.iter().map(bytes::Bytes::len).sum();
@@ -199,6 +201,7 @@ impl Uplink {
         } else {
             (UplinkEncoding::Configured, self.codec, None)
         };
+
         let compress = move || {
             let plain = protos::merge(&parts);
             let columnar = level.and_then(|level| columns::compress(&plain, level));
@@ -270,7 +273,8 @@ impl Uplink {
         let stall_max = self
             .timeout
             .saturating_mul(1 << attempt.min(TIMEOUT_DOUBLINGS));
-        let (start, mut remaining) = (Instant::now(), self.timeout);
+        let start = Instant::now();
+        let mut remaining = self.timeout;
         while !remaining.is_zero() {
             if let Ok(response) = timeout(remaining, exchange.as_mut()).await {
                 return Some(response);
@@ -291,6 +295,7 @@ impl Uplink {
         if !self.settings.negotiate {
             return verdict;
         }
+
         match features {
             Some(features) => {
                 self.progress.enable();
@@ -300,6 +305,7 @@ impl Uplink {
             None if verdict.reached_storage() => *self.receiver() = ReceiverKind::Other,
             None => {}
         }
+
         let is_unread = matches!(
             verdict,
             DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. }
@@ -310,6 +316,7 @@ impl Uplink {
         {
             return verdict;
         }
+
         // Even a success is not trusted, because a lenient receiver may skip what it cannot parse.
         *lock(&self.fallback_until) = Some(Instant::now() + FALLBACK_PERIOD);
         let message = format!(
@@ -344,7 +351,8 @@ impl Uplink {
         if capacity < MEDIUM_CAPACITY && has_spare_cpu {
             return Some(MEDIUM_LEVEL);
         }
-        let (mut until, now) = (lock(&self.columnar_until), Instant::now());
+        let mut until = lock(&self.columnar_until);
+        let now = Instant::now();
         if *until >= now + FAST_COLUMNAR_BURST {
             return None;
         }

@@ -47,10 +47,10 @@ impl std::error::Error for TargetGroupError {}
 /// If the list is invalid or has too many targets.
 pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
     // Go tolerates invalid UTF-8.
-    let text = of_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
+    let text = decode_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
     let groups: Option<Vec<Option<TargetGroup>>> = serde_json::from_str(strip_bom(&text))
         .map_err(|error| TargetGroupError(format!("invalid list of target groups: {error}")))?;
-    flatten(groups.unwrap_or_default().into_iter().flatten(), source)
+    flatten_groups(groups.unwrap_or_default().into_iter().flatten(), source)
 }
 
 /// Parses a YAML list of target groups. Numbers and words such as `true` become label values
@@ -60,18 +60,20 @@ pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, T
 ///
 /// If the list is invalid or has too many targets.
 pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
-    let wrong = |why: String| TargetGroupError(format!("invalid list of target groups: {why}"));
-    let text = match of_utf16(text) {
+    let invalid =
+        |cause: String| TargetGroupError(format!("invalid list of target groups: {cause}"));
+    let text = match decode_utf16(text) {
         Some(text) => text,
         None => std::str::from_utf8(text)
-            .map_err(|error| wrong(error.to_string()))?
+            .map_err(|error| invalid(error.to_string()))?
             .into(),
     };
-    let list = parse_yaml_texts(strip_bom(&text)).map_err(wrong)?;
-    let list = Vec::<Value>::from_value(&list).map_err(|error| wrong(error.to_string()))?;
+
+    let list = parse_yaml_texts(strip_bom(&text)).map_err(invalid)?;
+    let list = Vec::<Value>::from_value(&list).map_err(|error| invalid(error.to_string()))?;
     let groups = list.iter().filter(|group| !matches!(group, Value::Null));
     let groups: Result<Vec<TargetGroup>, _> = groups.map(TargetGroup::from_value).collect();
-    flatten(groups.map_err(wrong)?.into_iter(), source)
+    flatten_groups(groups.map_err(invalid)?.into_iter(), source)
 }
 
 /// The byte order mark that Windows tools write.
@@ -82,7 +84,7 @@ fn strip_bom(text: &str) -> &str {
 }
 
 /// Decodes UTF-16 with a byte order mark, which PowerShell writes.
-fn of_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
+fn decode_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
     let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
         [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
@@ -147,12 +149,12 @@ impl TargetGroup {
     }
 }
 
-fn flatten(
+fn flatten_groups(
     groups: impl Iterator<Item = TargetGroup>,
     source: SourceLabel<'_>,
 ) -> Result<Vec<Target>, TargetGroupError> {
     let mut targets = Vec::new();
-    let address: Arc<str> = "__address__".into();
+    let address_label: Arc<str> = "__address__".into();
     let origin: (Arc<str>, Arc<str>) = (source.label.into(), source.value.into());
     for group in groups {
         // All targets of the group share these strings.
@@ -162,15 +164,16 @@ fn flatten(
             .into_iter()
             .map(|(name, value)| (name.into(), value.unwrap_or_default().into()))
             .collect();
-        let places = group.targets.unwrap_or_default();
-        if targets.len() + places.len() > TARGETS_MAX {
+
+        let addresses = group.targets.unwrap_or_default();
+        if targets.len() + addresses.len() > TARGETS_MAX {
             return Err(TargetGroupError(format!(
                 "found more than {TARGETS_MAX} targets; split them across several sources"
             )));
         }
-        for place in places.into_iter().flatten() {
-            let own = [origin.clone(), (address.clone(), place.into())];
-            targets.push(Target::new(labels.iter().cloned().chain(own)));
+        for address in addresses.into_iter().flatten() {
+            let own_labels = [origin.clone(), (address_label.clone(), address.into())];
+            targets.push(Target::new(labels.iter().cloned().chain(own_labels)));
         }
     }
     Ok(targets)
@@ -213,6 +216,7 @@ mod tests {
 - {targets: [], labels: }
 -
 ";
+
         let targets = parse_yaml(text.as_bytes(), SOURCE).unwrap();
         let expected = ["a:1", "b:2", "c:3"].map(|address| {
             Target::new([
@@ -225,9 +229,11 @@ mod tests {
             ])
         });
         assert_eq!(targets, expected);
+
         for text in ["", "---\n", "# nothing\n", "[]"] {
             assert_eq!(parse_yaml(text.as_bytes(), SOURCE).unwrap(), [], "{text}");
         }
+
         for (text, expected) in [
             ("a: b", "got object"),
             ("- a", "a group is string"),

@@ -49,7 +49,7 @@ impl StringMap {
         let names = StringList::new(pairs.iter().map(|(name, _)| name.as_ref()));
         let values = StringList::new(pairs.iter().map(|(_, value)| value.as_ref()));
         Self(Arc::new(InternedMap {
-            names: shared(names),
+            names: intern_keys(names),
             values,
         }))
     }
@@ -62,7 +62,8 @@ impl StringMap {
     /// The value of a key.
     pub fn get(&self, name: &str) -> Option<&str> {
         let names = &self.0.names;
-        let (mut from, mut to) = (0, names.ends.len());
+        let mut from = 0;
+        let mut to = names.ends.len();
         while from < to {
             let at = from.midpoint(to);
             match names.at(at).cmp(name) {
@@ -116,7 +117,7 @@ impl StringList {
 }
 
 /// Interns a key list.
-fn shared(names: StringList) -> Arc<StringList> {
+fn intern_keys(names: StringList) -> Arc<StringList> {
     let hash = xxh64(names.all.as_bytes(), names.ends.len() as u64);
     let mut known = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     let known = known.get_or_insert_default();

@@ -65,7 +65,7 @@ pub struct Definition {
     /// Set if it imports a module.
     pub(super) read: Option<Read>,
     /// Whether the graph may run without it while files named in its arguments are missing.
-    pub(super) is_patient: bool,
+    pub(super) is_deferrable: bool,
     /// Whether its input accepts OTLP profiles.
     pub(super) accepts_profiles: bool,
 }
@@ -89,11 +89,11 @@ impl Definition {
             label: LabelRequirement::Required,
             arguments: <C::Arguments as syntax::Arguments>::schema,
             exports: <C::Exports as syntax::Exports>::schema,
-            part: TestRole::Stands,
-            decode: decode::<C>,
+            part: TestRole::Mocked,
+            decode: decode_arguments::<C>,
             open: None,
             read: None,
-            is_patient: false,
+            is_deferrable: false,
             accepts_profiles: false,
         }
     }
@@ -101,7 +101,7 @@ impl Definition {
     /// Defines a component that must fetch its exports before its dependents can be built.
     pub const fn fetching<C: FetchExports>(name: &'static str, stability: Stability) -> Self {
         Self {
-            open: Some(open::<C>),
+            open: Some(open_fetcher::<C>),
             ..Self::component::<C>(name, stability)
         }
     }
@@ -111,7 +111,7 @@ impl Definition {
     #[must_use]
     pub const fn patient(self) -> Self {
         Self {
-            is_patient: true,
+            is_deferrable: true,
             ..self
         }
     }
@@ -148,7 +148,7 @@ impl Definition {
     /// Defines a module import.
     pub const fn import<C: ModuleSource>(name: &'static str, stability: Stability) -> Self {
         Self {
-            read: Some(import::read::<C>),
+            read: Some(import::read_module::<C>),
             ..Self::fetching::<C>(name, stability)
         }
     }
@@ -191,7 +191,7 @@ impl fmt::Debug for Definition {
     }
 }
 
-fn decode<C: Component>(
+fn decode_arguments<C: Component>(
     body: &Body,
     decoder: &mut Decoder<'_>,
 ) -> Option<Box<dyn ErasedArguments>> {
@@ -220,7 +220,9 @@ pub(super) trait ErasedArguments: Send + Sync {
 struct DecodedArguments<C: Component>(C::Arguments);
 
 /// Downcasts arguments to those of `C`.
-pub(super) fn decoded<C: Component>(arguments: &dyn ErasedArguments) -> Option<&C::Arguments> {
+pub(super) fn downcast_arguments<C: Component>(
+    arguments: &dyn ErasedArguments,
+) -> Option<&C::Arguments> {
     let decoded = arguments.as_any().downcast_ref::<DecodedArguments<C>>()?;
     Some(&decoded.0)
 }
@@ -260,8 +262,8 @@ pub(super) type Open = fn(&dyn ErasedArguments, ComponentContext) -> Opened;
 pub(super) type Opened =
     Pin<Box<dyn Future<Output = Result<Arc<dyn ComponentInstance>, ComponentError>> + Send>>;
 
-fn open<C: FetchExports>(arguments: &dyn ErasedArguments, ctx: ComponentContext) -> Opened {
-    let built = decoded::<C>(arguments)
+fn open_fetcher<C: FetchExports>(arguments: &dyn ErasedArguments, ctx: ComponentContext) -> Opened {
+    let built = downcast_arguments::<C>(arguments)
         .ok_or_else(|| "the arguments belong to a different component type".into())
         .and_then(|arguments| C::build(arguments.clone(), ctx));
     Box::pin(async move {

@@ -58,7 +58,7 @@ impl Consumer for Fanout {
                 join_all(branches)
                     .await
                     .into_iter()
-                    .reduce(combine)
+                    .reduce(combine_results)
                     .unwrap_or_else(|| Ok(StagedWrites::nothing()))
             }),
         }
@@ -67,7 +67,7 @@ impl Consumer for Fanout {
 
 /// Merges the results of two branches. A refusal overrides success, and a retryable refusal
 /// overrides a permanent one, so that no data is dropped prematurely.
-fn combine(
+fn combine_results(
     one: Result<StagedWrites, Refusal>,
     other: Result<StagedWrites, Refusal>,
 ) -> Result<StagedWrites, Refusal> {

@@ -35,7 +35,7 @@ pub struct ModuleContent {
 
 impl ModuleContent {
     /// The module in an import's exports.
-    pub(super) fn of(exports: &Value) -> Option<Self> {
+    pub(super) fn from_exports(exports: &Value) -> Option<Self> {
         match exports {
             Value::Capsule(capsule) => capsule.downcast_ref::<Self>().cloned(),
             _ => None,
@@ -72,13 +72,13 @@ impl syntax::Exports for ModuleContent {
     }
 }
 
-/// A type-erased [`ModuleSource::read`].
+/// A type-erased [`ModuleSource::read_module`].
 pub(super) type Read =
     fn(&dyn ErasedArguments, &str) -> Option<Result<ModuleContent, ComponentError>>;
 
-pub(super) fn read<C: ModuleSource>(
+pub(super) fn read_module<C: ModuleSource>(
     arguments: &dyn ErasedArguments,
     name: &str,
 ) -> Option<Result<ModuleContent, ComponentError>> {
-    C::read(definition::decoded::<C>(arguments)?, name)
+    C::read(definition::downcast_arguments::<C>(arguments)?, name)
 }

@@ -61,7 +61,7 @@ impl ComponentSlot {
     }
 
     /// Reuses those of a running component, if possible.
-    pub(super) fn of(present: &GraphNode, node: &PlannedNode) -> Option<Self> {
+    pub(super) fn reuse_from(present: &GraphNode, node: &PlannedNode) -> Option<Self> {
         let work = present.work.as_ref();
         let work = work.filter(|_| present.planned.measured == node.measured)?;
         Some(Self {
@@ -101,7 +101,7 @@ fn hash_block(node: &PlannedNode) -> Option<u64> {
 
 fn services_of(node: &PlannedNode, services: &Services) -> Services {
     if node.measured {
-        services.of(&node.id)
+        services.for_component(&node.id)
     } else {
         services.unmeasured()
     }
@@ -248,7 +248,11 @@ impl GraphNode {
     }
 
     /// Whether the running component has the same type and arguments as `other`.
-    pub(super) fn would_be(&self, other: &PlannedNode, arguments: &dyn ErasedArguments) -> bool {
+    pub(super) fn is_equivalent_to(
+        &self,
+        other: &PlannedNode,
+        arguments: &dyn ErasedArguments,
+    ) -> bool {
         let same_kind = match (self.planned.definition(), other.definition()) {
             (Some(one), Some(other)) => std::ptr::eq(one, other),
             _ => false,
@@ -265,10 +269,11 @@ impl GraphNode {
         self.health
             .evaluated(Health::healthy("component evaluated"));
         if let Some(work) = &mut self.work {
-            work.port.lead_to(work.instance.consumer());
+            work.port.set_consumer(work.instance.consumer());
             work.port.require_output();
             let id = self.planned.id.clone();
-            let (health, instance) = (self.health.clone(), work.instance.clone());
+            let health = self.health.clone();
+            let instance = work.instance.clone();
             work.task = Some(ComponentTask::start(
                 id,
                 instance,
@@ -280,11 +285,11 @@ impl GraphNode {
     }
 
     /// Installs the component without running it. `serves` is whether it accepts data.
-    pub(super) fn stand(&self, serves: bool) {
+    pub(super) fn install_without_running(&self, serves: bool) {
         self.health
             .evaluated(Health::healthy("component evaluated"));
         if let Some(work) = self.work.as_ref().filter(|_| serves) {
-            work.port.lead_to(work.instance.consumer());
+            work.port.set_consumer(work.instance.consumer());
         }
     }
 
@@ -329,7 +334,7 @@ impl GraphNode {
     /// Stops accepting data. Senders get a retryable refusal.
     pub(super) fn close(&self) {
         if let Some(work) = &self.work {
-            work.port.lead_to(None);
+            work.port.set_consumer(None);
         }
     }
 

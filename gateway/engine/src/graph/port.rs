@@ -40,11 +40,11 @@ pub struct ComponentPort {
     id: Arc<str>,
     target: ArcSwapOption<PortTarget>,
     flow: FlowCounters,
-    trail: TraceTracker,
-    taken: broadcast::Sender<Batch>,
-    handed_on: broadcast::Sender<Batch>,
+    trace_tracker: TraceTracker,
+    input_tap: broadcast::Sender<Batch>,
+    output_tap: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
-    hands_on: AtomicBool,
+    forwards_data: AtomicBool,
     /// Whether a missing output is an error rather than a way to drop data.
     needs_output: AtomicBool,
     has_logged_dead_end: AtomicBool,
@@ -61,16 +61,16 @@ impl ComponentPort {
     /// Creates a port without a consumer.
     pub(super) fn new(id: Arc<str>, services: &Services) -> Self {
         let flow = FlowCounters::new(&id, services.metrics());
-        let (taken, _) = broadcast::channel(TAP_CAPACITY);
-        let (handed_on, _) = broadcast::channel(TAP_CAPACITY);
+        let (input_tap, _) = broadcast::channel(TAP_CAPACITY);
+        let (output_tap, _) = broadcast::channel(TAP_CAPACITY);
         Self {
             id,
             target: ArcSwapOption::empty(),
             flow,
-            trail: services.trail().clone(),
-            taken,
-            handed_on,
-            hands_on: AtomicBool::new(false),
+            trace_tracker: services.trail().clone(),
+            input_tap,
+            output_tap,
+            forwards_data: AtomicBool::new(false),
             needs_output: AtomicBool::new(false),
             has_logged_dead_end: AtomicBool::new(false),
             accepts_profiles: false,
@@ -80,40 +80,40 @@ impl ComponentPort {
     }
 
     /// Switches to another consumer. Batches in flight are unaffected.
-    pub(super) fn lead_to(&self, consumer: Option<Arc<dyn Consumer>>) {
+    pub(super) fn set_consumer(&self, consumer: Option<Arc<dyn Consumer>>) {
         self.target
             .store(consumer.map(|consumer| Arc::new(PortTarget(consumer))));
     }
 
     /// Subscribes to incoming batches. A slow subscriber misses some and never causes backpressure.
     pub fn tap(&self) -> Tap {
-        self.taken.subscribe()
+        self.input_tap.subscribe()
     }
 
     /// Subscribes to the component's output, or to its input if it has no outputs. Returns `None`
     /// if it handles no batches.
     pub fn live(&self) -> Option<Tap> {
-        if self.hands_on.load(Ordering::Relaxed) {
-            return Some(self.handed_on.subscribe());
+        if self.forwards_data.load(Ordering::Relaxed) {
+            return Some(self.output_tap.subscribe());
         }
         self.target.load().is_some().then(|| self.tap())
     }
 
     /// Subscribes to the component's output, even if that has no consumers.
     pub fn output_tap(&self) -> Tap {
-        self.handed_on.subscribe()
+        self.output_tap.subscribe()
     }
 
     /// Records that the component has an output.
     pub(super) fn mark_forwarding(&self) {
-        self.hands_on.store(true, Ordering::Relaxed);
+        self.forwards_data.store(true, Ordering::Relaxed);
     }
 
     /// Publishes an outgoing batch to subscribers.
     pub(super) fn publish_output(&self, batch: &Batch) {
         self.flow.forwarded[batch.signal() as usize].inc_by(batch.items());
-        publish(&self.handed_on, batch);
-        self.trail.record_forwarded(&self.id, batch);
+        publish_batch(&self.output_tap, batch);
+        self.trace_tracker.record_forwarded(&self.id, batch);
     }
 
     /// Decides whether the component that has just started needs an output. A routing table or a
@@ -188,12 +188,15 @@ impl ComponentPort {
 
     /// Whether the component forwards data.
     pub(super) fn has_outputs(&self) -> bool {
-        self.hands_on.load(Ordering::Relaxed)
+        self.forwards_data.load(Ordering::Relaxed)
     }
 
     /// The items accepted since the component was added, indexed like [`Signal::ALL`].
     pub(super) fn taken_items(&self) -> [u64; Signal::ALL.len()] {
-        self.flow.counters.each_ref().map(|[_, taken]| taken.get())
+        self.flow
+            .counters
+            .each_ref()
+            .map(|[_, accepted]| accepted.get())
     }
 
     /// State that survives a rebuild, created on first use.
@@ -227,12 +230,12 @@ fn record_refusal(result: &Result<StagedWrites, Refusal>) {
     }
 }
 
-fn publish(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
+fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
     if subscribers.receiver_count() > 0 {
-        let mut shown = batch.clone();
-        shown.context.reservation = None;
+        let mut copy = batch.clone();
+        copy.context.reservation = None;
         // An error means that the last subscriber has just left.
-        let _ = subscribers.send(shown);
+        let _ = subscribers.send(copy);
     }
 }
 
@@ -251,14 +254,18 @@ impl Consumer for ComponentPort {
                 otel.status_description = Empty,
             )
         };
-        let taken = async move {
+
+        let consumed = async move {
             let in_flight = self.in_flight.clone();
             let target = self.target.load_full().ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
-            publish(&self.taken, &batch);
-            let (signal, items) = (batch.signal(), batch.items());
-            let watched = self.trail.watch(&batch);
+
+            publish_batch(&self.input_tap, &batch);
+            let signal = batch.signal();
+            let items = batch.items();
+            let tracked = self.trace_tracker.watch(&batch);
+
             let mut result = target.0.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
@@ -271,14 +278,16 @@ impl Consumer for ComponentPort {
                     staged.mark_as_subset();
                 }
             }
+
             record_refusal(&result);
-            if let Some(watched) = watched {
-                self.trail.took(&self.id, watched, result.as_ref().err());
+            if let Some(tracked) = tracked {
+                self.trace_tracker
+                    .record_consumed(&self.id, tracked, result.as_ref().err());
             }
             self.flow.count(signal, items, result.is_ok());
             result
         };
-        Box::pin(taken.instrument(span))
+        Box::pin(consumed.instrument(span))
     }
 }
 
@@ -343,8 +352,8 @@ impl FlowCounters {
         }
     }
 
-    fn count(&self, signal: Signal, items: u64, taken: bool) {
-        self.counters[signal as usize][usize::from(taken)].inc_by(items);
+    fn count(&self, signal: Signal, items: u64, is_accepted: bool) {
+        self.counters[signal as usize][usize::from(is_accepted)].inc_by(items);
     }
 }
 

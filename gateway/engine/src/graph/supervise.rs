@@ -66,7 +66,7 @@ impl ComponentTask {
             if let Some(predecessor) = predecessor {
                 predecessor.stop(&id, stop_deadline).await;
             }
-            supervise(
+            supervise_component(
                 &id,
                 || instance.run(token.clone()),
                 &health,
@@ -101,7 +101,7 @@ impl ComponentTask {
 
 type Run = Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
-async fn supervise(
+async fn supervise_component(
     id: &str,
     start: impl Fn() -> Run,
     health: &HealthReport,
@@ -179,6 +179,7 @@ mod tests {
                 }
             })
         };
+
         let (start_state, started) = watch::channel(StartState::Pending);
         let watch = async {
             tokio::task::yield_now().await;
@@ -192,7 +193,11 @@ mod tests {
             assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
-        tokio::join!(supervise("a.b", start, &health, &start_state, &stop), watch);
+
+        tokio::join!(
+            supervise_component("a.b", start, &health, &start_state, &stop),
+            watch
+        );
         assert_eq!(health.get().state, HealthState::Exited);
     }
 
@@ -213,6 +218,9 @@ mod tests {
             assert_eq!(*started.borrow(), StartState::Done);
             stop.cancel();
         };
-        tokio::join!(supervise("a.b", start, &health, &start_state, &stop), watch);
+        tokio::join!(
+            supervise_component("a.b", start, &health, &start_state, &stop),
+            watch
+        );
     }
 }

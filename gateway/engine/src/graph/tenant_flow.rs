@@ -138,7 +138,9 @@ pub(super) fn unsent_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec
     let by_id: NodesById<'_> = nodes.iter().map(|node| (&*node.id, *node)).collect();
     let role = |node: &PlannedNode| roles.get(&node.id);
     let has_policy = has_policy(nodes);
-    let (mut visited, mut warnings) = (HashSet::new(), Vec::new());
+
+    let mut visited = HashSet::new();
+    let mut warnings = Vec::new();
     for &origin in nodes {
         let mut pending = match role(origin) {
             Some(TenantRole::Assigns) => vec![origin],
@@ -149,6 +151,7 @@ pub(super) fn unsent_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec
             }
             _ => continue,
         };
+
         while let Some(node) = pending.pop() {
             if !visited.insert(&node.id) {
                 continue;
@@ -160,7 +163,7 @@ pub(super) fn unsent_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec
             if let Some(TenantRole::Omits { remedy }) = role(node)
                 && !used.iter().any(may_set_header)
             {
-                warnings.push(warning(origin, node, remedy));
+                warnings.push(unsent_tenant_warning(origin, node, remedy));
             }
             pending.extend(used);
         }
@@ -168,7 +171,7 @@ pub(super) fn unsent_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec
     warnings
 }
 
-fn warning(origin: &PlannedNode, exporter: &PlannedNode, remedy: &str) -> Diagnostic {
+fn unsent_tenant_warning(origin: &PlannedNode, exporter: &PlannedNode, remedy: &str) -> Diagnostic {
     let message = format!(
         "{} keeps tenants apart, but {} does not send the tenant to its backend",
         origin.id, exporter.id
@@ -179,13 +182,14 @@ fn warning(origin: &PlannedNode, exporter: &PlannedNode, remedy: &str) -> Diagno
 
 /// The components that a node references, directly or through the arguments and exports of modules.
 fn used_components<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a PlannedNode> {
-    let (mut visited, mut components) = (HashSet::new(), Vec::new());
-    let mut pending = referenced(node, nodes);
+    let mut visited = HashSet::new();
+    let mut components = Vec::new();
+    let mut pending = referenced_nodes(node, nodes);
     while let Some(next) = pending.pop() {
         if matches!(next.kind, BlockKind::Component(_)) {
             components.push(next);
         } else if visited.insert(&next.id) {
-            pending.extend(referenced(next, nodes));
+            pending.extend(referenced_nodes(next, nodes));
         }
     }
     components
@@ -193,7 +197,7 @@ fn used_components<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a Pla
 
 /// The nodes whose values a node uses. Unlike [`PlannedNode::needs`], this keeps the arguments and
 /// exports of a module apart, because they can belong to different pipelines.
-fn referenced<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a PlannedNode> {
+fn referenced_nodes<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a PlannedNode> {
     let (block, resolved, span) = match &node.kind {
         BlockKind::Argument(Some(given)) => {
             let mut attributes = given.at.block.body.attributes();

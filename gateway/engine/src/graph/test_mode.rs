@@ -14,7 +14,7 @@ pub enum TestRole {
     /// It handles calls but runs no task. An exporter's data therefore stays in the WAL.
     Serves,
     /// It is built only for its exports. The test may capture its input.
-    Stands,
+    Mocked,
 }
 
 /// The settings of test mode.

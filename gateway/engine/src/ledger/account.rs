@@ -105,7 +105,7 @@ impl Ledger {
             Some((labels, delivered))
         });
         self.shared
-            .speeds
+            .rates
             .observe(Instant::now(), delivered.collect());
     }
 
@@ -115,6 +115,7 @@ impl Ledger {
         let queues = self.shared.queues(&retiring);
         let rows = self.shared.rows(&queues);
         drop(retiring);
+
         let mut accounts: BTreeMap<QueueLabels, LedgerAccount> = BTreeMap::new();
         for (labels, items) in rows {
             let LedgerLabels {
@@ -136,6 +137,7 @@ impl Ledger {
                     None => continue,
                 },
             };
+
             match outcome.as_str() {
                 "accepted" => account.accepted += items,
                 "delivered" => account.delivered += items,
@@ -145,8 +147,10 @@ impl Ledger {
                 _ => {}
             }
         }
-        let (survival, now) = (self.shared.survival(&queues), Instant::now());
-        for ((labels, stats), survives) in queues.iter().zip(survival) {
+
+        let survival = self.shared.survival(&queues);
+        let now = Instant::now();
+        for ((labels, stats), time_to_full) in queues.iter().zip(survival) {
             if let Some(account) = accounts.get_mut(labels) {
                 let delivered = DeliveredTotals {
                     accepted: account.accepted,
@@ -154,8 +158,8 @@ impl Ledger {
                     bytes: stats.delivered_bytes,
                 };
                 account.owed = Some(QueueBacklog {
-                    speed: self.shared.speeds.of(now, labels, delivered),
-                    ..self.backlog(labels, stats, survives)
+                    speed: self.shared.rates.rate_at(now, labels, delivered),
+                    ..self.backlog(labels, stats, time_to_full)
                 });
             }
         }
@@ -168,8 +172,8 @@ impl Ledger {
         stats: &wal::QueueStats,
         survives: f64,
     ) -> QueueBacklog {
-        let bounds = forecast::bounds(&stats.limits).into_iter();
-        let used = bounds.zip(forecast::amounts(stats));
+        let bounds = forecast::limit_amounts(&stats.limits).into_iter();
+        let used = bounds.zip(forecast::pending_amounts(stats));
         let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
         QueueBacklog {
             records: stats.records,
@@ -180,7 +184,7 @@ impl Ledger {
             speed: DeliveryRate::default(),
             used: used.reduce(f64::max),
             survives,
-            halt: self.halted().halt(&labels.component),
+            halt: self.paused_queues().find_pause(&labels.component),
             setback: self.last_failure(labels),
         }
     }
@@ -198,9 +202,9 @@ impl Ledger {
             QueueLocation::Parked(0),
         ]
         .into_iter()
-        .find_map(|place| {
-            let queue = key.queue_name(&labels.component, place);
-            self.shared.setbacks.of(&queue)
+        .find_map(|location| {
+            let queue = key.queue_name(&labels.component, location);
+            self.shared.failures.get(&queue)
         })
     }
 }
@@ -214,15 +218,16 @@ mod tests {
 
     #[tokio::test]
     async fn account_includes_queue_state() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let ledger = Ledger::default();
-        ledger.follow(log.clone());
+        ledger.follow(wal.clone());
+
         let limits = wal::QueueLimits {
             items: Some(40),
             ..wal::QueueLimits::default()
         };
-        let queue = log.queue("a.b.c/logs/t", limits).unwrap();
+        let queue = wal.queue("a.b.c/logs/t", limits).unwrap();
         let record = wal::Record {
             payload: "x".into(),
             attributes: "".into(),
@@ -233,30 +238,35 @@ mod tests {
             queues: (&queue).into(),
             record,
         };
-        log.commit(vec![append]).await.unwrap();
-        let (source, tenant) = (Arc::from("a.b.source"), Tenant::new("t").unwrap());
+        wal.commit(vec![append]).await.unwrap();
+
+        let source = Arc::from("a.b.source");
+        let tenant = Tenant::new("t").unwrap();
         for (outcome, items) in [
             (ItemOutcome::Accepted, 10),
             (ItemOutcome::Refused("memory"), 3),
         ] {
             ledger.count(&source, Signal::Logs, &tenant, outcome, items);
         }
-        let setback = RetryableFailure {
+
+        let failure = RetryableFailure {
             message: "busy".to_owned(),
             since: None,
             again: SystemTime::now(),
         };
-        ledger.set_back("a.b.c/logs/t", setback.clone());
+        ledger.record_failure("a.b.c/logs/t", failure.clone());
+
         let accounts = ledger.accounts();
         let [queue, source] = accounts.as_slice() else {
             panic!("{accounts:?}")
         };
         assert_eq!((source.accepted, source.refused["memory"]), (10, 3));
         assert!(!source.is_destination());
-        let owed = queue.owed.as_ref().unwrap();
-        assert_eq!((owed.items, owed.used), (10, Some(0.25)));
-        assert_eq!(owed.setback, Some(setback));
-        ledger.goes_on("a.b.c/logs/t");
+        let backlog = queue.owed.as_ref().unwrap();
+        assert_eq!((backlog.items, backlog.used), (10, Some(0.25)));
+        assert_eq!(backlog.setback, Some(failure));
+
+        ledger.clear_failure("a.b.c/logs/t");
         assert!(
             ledger.accounts()[0]
                 .owed
@@ -265,6 +275,6 @@ mod tests {
                 .setback
                 .is_none()
         );
-        log.close();
+        wal.close();
     }
 }

@@ -48,7 +48,7 @@ struct UsageSample {
 }
 
 /// A queue's pending data in each unit.
-pub(super) fn amounts(stats: &wal::QueueStats) -> Amounts {
+pub(super) fn pending_amounts(stats: &wal::QueueStats) -> Amounts {
     let age = stats.oldest.map_or(0.0, |oldest| {
         let age = SystemTime::now().duration_since(oldest);
         age.unwrap_or_default().as_secs_f64()
@@ -62,7 +62,7 @@ pub(super) fn amounts(stats: &wal::QueueStats) -> Amounts {
 }
 
 /// A queue's limits in each unit.
-pub(super) fn bounds(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
+pub(super) fn limit_amounts(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
     let number = |limit: Option<u64>| limit.map(|limit| limit as f64);
     [
         number(limits.bytes),
@@ -87,10 +87,12 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
             seen.insert(queue.clone(), first);
             return first.growth;
         };
+
         let between = now.duration_since(seen.at);
         if between < LOOK_MIN {
             return seen.growth;
         }
+
         let weight = if !seen.is_known {
             1.0
         } else {
@@ -105,14 +107,14 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
     }
 
     /// Removes the keys for which `is_there` is false.
-    pub fn retain(&self, is_there: impl Fn(&K) -> bool) {
+    pub fn retain(&self, exists: impl Fn(&K) -> bool) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.retain(|queue, _| is_there(queue));
+        seen.retain(|queue, _| exists(queue));
     }
 }
 
 /// Seconds until `amount` reaches `bound` at `growth` per second; infinite if it never does.
-pub(crate) fn seconds(amount: f64, growth: f64, bound: f64) -> f64 {
+pub(crate) fn seconds_until_full(amount: f64, growth: f64, bound: f64) -> f64 {
     let left = bound - amount;
     if left <= 0.0 {
         return 0.0;
@@ -138,7 +140,7 @@ mod tests {
             (50.0, -5.0, 100.0, f64::INFINITY),
             (0.0, 1e-9, 100.0, f64::INFINITY),
         ] {
-            let found = seconds(amount, growth, bound);
+            let found = seconds_until_full(amount, growth, bound);
             assert_eq!(found, expected, "{amount} {growth} {bound}");
         }
     }

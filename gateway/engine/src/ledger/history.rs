@@ -45,15 +45,15 @@ pub struct HistorySample {
 pub(super) struct LedgerHistory(Mutex<VecDeque<HistorySample>>);
 
 impl Ledger {
-    /// Takes a sample; call it every [`INTERVAL`]. A component for which `hands_on` is true
+    /// Takes a sample; call it every [`INTERVAL`]. A component for which `forwards_data` is true
     /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts.
-    pub fn record(&self, hands_on: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
+    pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
         let accounts = self.accounts();
         self.clock(&accounts);
-        self.update_incidents(&accounts, &hands_on);
+        self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
-            signals: totals(&accounts, hands_on),
-            written: self.shared.log.get().map_or(0, wal::Wal::written_bytes),
+            signals: sum_by_signal(&accounts, is_forwarder),
+            written: self.shared.wal.get().map_or(0, wal::Wal::written_bytes),
         };
         let rows = &self.shared.history.0;
         let mut rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,20 +72,20 @@ impl Ledger {
     }
 }
 
-fn totals(
+fn sum_by_signal(
     accounts: &[LedgerAccount],
-    hands_on: impl Fn(&str) -> bool,
+    is_forwarder: impl Fn(&str) -> bool,
 ) -> [SignalTotals; Signal::ALL.len()] {
     let mut totals = [SignalTotals::default(); Signal::ALL.len()];
     for account in accounts {
         let totals = &mut totals[account.signal as usize];
         totals.lost += account
-            .losses(hands_on(&account.component))
+            .losses(is_forwarder(&account.component))
             .map(|(_, items)| items)
             .sum::<u64>();
-        if account.is_destination() && !hands_on(&account.component) {
+        if account.is_destination() && !is_forwarder(&account.component) {
             totals.delivered += account.delivered;
-            totals.queued += account.owed.as_ref().map_or(0, |owed| owed.items);
+            totals.queued += account.owed.as_ref().map_or(0, |backlog| backlog.items);
         } else if !account.is_destination() {
             // Items that a processor drops came from another component, so they are not received
             // from a client.
@@ -105,10 +105,11 @@ mod tests {
 
     #[test]
     fn totals_count_sources_as_received_and_destinations_as_delivered() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let ledger = Ledger::default();
-        ledger.follow(log.clone());
+        ledger.follow(wal.clone());
+
         for (component, outcome, items) in [
             ("source", ItemOutcome::Accepted, 100),
             ("source", ItemOutcome::Refused("memory"), 7),
@@ -120,12 +121,15 @@ mod tests {
             ("backend", ItemOutcome::Delivered, 75),
             ("backend", ItemOutcome::Dropped("too_old"), 5),
         ] {
-            let (component, tenant) = (Arc::from(component), Tenant::default());
+            let component = Arc::from(component);
+            let tenant = Tenant::default();
             ledger.count(&component, Signal::Traces, &tenant, outcome, items);
         }
+
         for _ in 0..ROWS_MAX + 5 {
             ledger.record(|component| component == "sampler");
         }
+
         let history = ledger.history();
         assert_eq!(history.len(), ROWS_MAX);
         let expected = SignalTotals {
@@ -136,7 +140,7 @@ mod tests {
             queued: 0,
         };
         assert_eq!(history[0].signals[Signal::Traces as usize], expected);
-        assert_eq!(totals(&[], |_| false), [SignalTotals::default(); 4]);
-        log.close();
+        assert_eq!(sum_by_signal(&[], |_| false), [SignalTotals::default(); 4]);
+        wal.close();
     }
 }

@@ -35,14 +35,14 @@ impl LedgerState {
         is_selected: fn(QueueLocation) -> bool,
     ) -> fmt::Result {
         let mut parked_items: BTreeMap<QueueLabels, u64> = BTreeMap::new();
-        for stats in self.log.get().into_iter().flat_map(wal::Wal::iter_queues) {
-            if is_selected(QueueLocation::of(&stats.name))
+        for stats in self.wal.get().into_iter().flat_map(wal::Wal::iter_queues) {
+            if is_selected(QueueLocation::from_queue_name(&stats.name))
                 && let Some((component, key)) = QueueKey::parse(&stats.name)
             {
                 let labels = QueueLabels {
                     component: component.to_owned(),
                     signal: key.signal.as_str(),
-                    tenant: self.tenants.of(&key.tenant).to_string(),
+                    tenant: self.tenants.label_for(&key.tenant).to_string(),
                 };
                 *parked_items.entry(labels).or_default() += stats.items;
             }

@@ -35,11 +35,11 @@ pub struct ManualPause {
 
 impl PausedQueues {
     /// The pause that applies to a destination, if any.
-    pub fn halt(&self, destination: &str) -> Option<ManualPause> {
+    pub fn find_pause(&self, destination: &str) -> Option<ManualPause> {
         let component = destination.split('#').next();
         let names = component.into_iter().chain([destination]);
-        let mut halts = names.filter_map(|name| Some((name, *self.0.get(name)?)));
-        let (name, since) = halts.next()?;
+        let mut pauses = names.filter_map(|name| Some((name, *self.0.get(name)?)));
+        let (name, since) = pauses.next()?;
         Some(ManualPause {
             name: name.to_owned(),
             since,
@@ -69,7 +69,7 @@ pub enum PauseError {
 /// The current pauses and their file.
 #[derive(Debug, Default)]
 pub(super) struct PauseStore {
-    halted: watch::Sender<PausedQueues>,
+    paused: watch::Sender<PausedQueues>,
     /// Unset when the configuration is only validated.
     file: OnceLock<PathBuf>,
     /// Serialises changes.
@@ -81,11 +81,11 @@ impl PauseStore {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self, halted: &PausedQueues) -> Result<(), PauseError> {
+    fn write(&self, paused: &PausedQueues) -> Result<(), PauseError> {
         let Some(file) = self.file.get() else {
             return Ok(());
         };
-        write(file, halted).map_err(|source| PauseError::Write {
+        write_paused(file, paused).map_err(|source| PauseError::Write {
             path: file.clone(),
             source,
         })
@@ -94,12 +94,12 @@ impl PauseStore {
 
 impl Ledger {
     /// Stores pauses in this directory, and restores those of the previous run.
-    pub fn keep_halts_in(&self, folder: &Path) {
-        let halts = &self.shared.halts;
-        let file = halts.file.get_or_init(|| folder.join(FILE));
-        match read(file) {
-            Ok(halted) => {
-                for (destination, since) in &halted.0 {
+    pub fn restore_pauses(&self, directory: &Path) {
+        let pauses = &self.shared.pauses;
+        let file = pauses.file.get_or_init(|| directory.join(FILE));
+        match read_paused(file) {
+            Ok(paused) => {
+                for (destination, since) in &paused.0 {
                     let since = humantime::format_rfc3339_seconds(*since);
                     tracing::warn!(
                         destination,
@@ -108,7 +108,7 @@ impl Ledger {
                          resume`"
                     );
                 }
-                halts.halted.send_replace(halted);
+                pauses.paused.send_replace(paused);
             }
             Err(error) => {
                 let file = file.display();
@@ -124,13 +124,14 @@ impl Ledger {
     ///
     /// # Errors
     /// If the file cannot be written. Nothing is paused then.
-    pub fn halt(&self, name: &str) -> Result<(), PauseError> {
-        let halts = &self.shared.halts;
-        let _turn = halts.take_turn();
-        let (mut halted, now) = (halts.halted.borrow().clone(), SystemTime::now());
-        halted.0.entry(name.to_owned()).or_insert(now);
-        halts.write(&halted)?;
-        halts.halted.send_replace(halted);
+    pub fn pause(&self, name: &str) -> Result<(), PauseError> {
+        let pauses = &self.shared.pauses;
+        let _turn = pauses.take_turn();
+        let mut paused = pauses.paused.borrow().clone();
+        let now = SystemTime::now();
+        paused.0.entry(name.to_owned()).or_insert(now);
+        pauses.write(&paused)?;
+        pauses.paused.send_replace(paused);
         Ok(())
     }
 
@@ -139,52 +140,53 @@ impl Ledger {
     /// # Errors
     /// If the file cannot be written. Delivery resumes, but is paused again after a restart.
     pub fn resume(&self, name: &str) -> Result<(), PauseError> {
-        let halts = &self.shared.halts;
-        let _turn = halts.take_turn();
-        let mut halted = halts.halted.borrow().clone();
-        let is_meant = |paused: &str| paused == name || paused.split('#').next() == Some(name);
-        halted.0.retain(|paused, _| !is_meant(paused));
-        halts.halted.send_replace(halted.clone());
-        halts
-            .write(&halted)
+        let pauses = &self.shared.pauses;
+        let _turn = pauses.take_turn();
+        let mut paused = pauses.paused.borrow().clone();
+        let is_selected =
+            |destination: &str| destination == name || destination.split('#').next() == Some(name);
+        paused.0.retain(|destination, _| !is_selected(destination));
+        pauses.paused.send_replace(paused.clone());
+        pauses
+            .write(&paused)
             .map_err(|error| PauseError::ResumedUntilRestart(Box::new(error)))
     }
 
     /// The current pauses.
-    pub fn halted(&self) -> PausedQueues {
-        self.shared.halts.halted.borrow().clone()
+    pub fn paused_queues(&self) -> PausedQueues {
+        self.shared.pauses.paused.borrow().clone()
     }
 
     /// Watches the pauses for changes.
-    pub fn watch_halted(&self) -> watch::Receiver<PausedQueues> {
-        self.shared.halts.halted.subscribe()
+    pub fn watch_pauses(&self) -> watch::Receiver<PausedQueues> {
+        self.shared.pauses.paused.subscribe()
     }
 }
 
-fn read(file: &Path) -> io::Result<PausedQueues> {
+fn read_paused(file: &Path) -> io::Result<PausedQueues> {
     let text = match fs::read_to_string(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(PausedQueues::default()),
         text => text?,
     };
     let written: BTreeMap<String, String> = serde_json::from_str(&text)?;
-    let halted = written.into_iter().map(|(destination, since)| {
+    let paused = written.into_iter().map(|(destination, since)| {
         let since = humantime::parse_rfc3339(&since).map_err(io::Error::other)?;
         Ok((destination, since))
     });
-    halted.collect::<io::Result<_>>().map(PausedQueues)
+    paused.collect::<io::Result<_>>().map(PausedQueues)
 }
 
 /// Replaces the file atomically. With no pauses the file is removed, which also works on a full
 /// disk.
-fn write(file: &Path, halted: &PausedQueues) -> io::Result<()> {
-    if halted.0.is_empty() {
+fn write_paused(file: &Path, paused: &PausedQueues) -> io::Result<()> {
+    if paused.0.is_empty() {
         return match fs::remove_file(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         };
     }
     let text = |since: &SystemTime| humantime::format_rfc3339_seconds(*since).to_string();
-    let written = halted.0.iter().map(|(name, since)| (name, text(since)));
+    let written = paused.0.iter().map(|(name, since)| (name, text(since)));
     let written = written.collect::<BTreeMap<_, _>>();
     let new = file.with_extension("json.new");
     let mut out = File::create(&new)?;
@@ -192,7 +194,7 @@ fn write(file: &Path, halted: &PausedQueues) -> io::Result<()> {
     out.sync_all()?;
     fs::rename(&new, file)?;
     file.parent()
-        .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+        .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
 #[cfg(test)]
@@ -203,50 +205,54 @@ mod tests {
 
     #[test]
     fn pause_and_resume_survive_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let anew = || {
             let ledger = Ledger::default();
-            ledger.keep_halts_in(folder.path());
+            ledger.restore_pauses(directory.path());
             ledger
         };
         let names = |ledger: &Ledger| {
-            let halted = ledger.halted();
-            halted.all().map(|halt| halt.name).collect::<Vec<_>>()
+            let paused = ledger.paused_queues();
+            paused.all().map(|pause| pause.name).collect::<Vec<_>>()
         };
-        let since = |ledger: &Ledger| ledger.halted().halt("a.b.c").unwrap().since;
+        let since = |ledger: &Ledger| ledger.paused_queues().find_pause("a.b.c").unwrap().since;
         let ledger = anew();
-        ledger.halt("a.b.c").unwrap();
-        let begun = since(&ledger);
-        ledger.halt("a.b.c").unwrap();
-        ledger.halt("x.y.z#one").unwrap();
-        assert_eq!(since(&ledger), begun, "pausing again keeps the first time");
+        ledger.pause("a.b.c").unwrap();
+        let paused_at = since(&ledger);
+        ledger.pause("a.b.c").unwrap();
+        ledger.pause("x.y.z#one").unwrap();
+        assert_eq!(
+            since(&ledger),
+            paused_at,
+            "pausing again keeps the first time"
+        );
 
         let ledger = anew();
         assert_eq!(names(&ledger), ["a.b.c", "x.y.z#one"]);
-        let apart = begun.duration_since(since(&ledger)).unwrap();
+        let apart = paused_at.duration_since(since(&ledger)).unwrap();
         assert!(apart < Duration::from_secs(1), "{apart:?}");
-        let is_halted = |name| ledger.halted().halt(name).is_some();
-        assert!(is_halted("a.b.c#any") && is_halted("x.y.z#one"));
-        assert!(!is_halted("x.y.z") && !is_halted("x.y.z#two") && !is_halted("a.b.cd"));
+        let is_paused = |name| ledger.paused_queues().find_pause(name).is_some();
+        assert!(is_paused("a.b.c#any") && is_paused("x.y.z#one"));
+        assert!(!is_paused("x.y.z") && !is_paused("x.y.z#two") && !is_paused("a.b.cd"));
         ledger.resume("x.y.z").unwrap();
         assert_eq!(names(&anew()), ["a.b.c"]);
         ledger.resume("a.b.c").unwrap();
         assert!(names(&anew()).is_empty());
-        assert!(!folder.path().join(FILE).exists());
+        assert!(!directory.path().join(FILE).exists());
     }
 
     #[test]
     fn write_failure_pauses_nothing_and_unreadable_file_is_ignored() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let ledger = Ledger::default();
-        ledger.keep_halts_in(&folder.path().join("gone"));
-        let error = ledger.halt("a").unwrap_err().to_string();
+        ledger.restore_pauses(&directory.path().join("gone"));
+        let error = ledger.pause("a").unwrap_err().to_string();
         assert!(error.contains(FILE), "{error}");
-        assert_eq!(ledger.halted(), PausedQueues::default());
+        assert_eq!(ledger.paused_queues(), PausedQueues::default());
 
-        fs::write(folder.path().join(FILE), "{").unwrap();
+        fs::write(directory.path().join(FILE), "{").unwrap();
         let ledger = Ledger::default();
-        ledger.keep_halts_in(folder.path());
-        assert_eq!(ledger.halted(), PausedQueues::default());
+        ledger.restore_pauses(directory.path());
+        assert_eq!(ledger.paused_queues(), PausedQueues::default());
     }
 }

@@ -59,14 +59,14 @@ impl DeliveryRates {
     }
 
     /// The rate of a destination whose current totals are `delivered`.
-    pub(super) fn of(
+    pub(super) fn rate_at(
         &self,
         now: Instant,
         labels: &QueueLabels,
         delivered: DeliveredTotals,
     ) -> DeliveryRate {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = known.get(labels).and_then(|looks| looks.front());
+        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = history.get(labels).and_then(|samples| samples.front());
         let Some((at, before)) = first else {
             return DeliveryRate::default();
         };
@@ -74,7 +74,7 @@ impl DeliveryRates {
         let seconds = now.duration_since(*at).max(INTERVAL).as_secs_f64();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
 
-        let mut since_delivery = known[labels]
+        let mut since_delivery = history[labels]
             .iter()
             .filter(|(_, totals)| totals.items == delivered.items);
         let accepted_then = since_delivery
@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn rate_covers_only_the_window() {
-        let (speeds, begun) = (DeliveryRates::default(), Instant::now());
+        let rates = DeliveryRates::default();
+        let start = Instant::now();
         let labels = QueueLabels {
             component: "a.b.c".into(),
             signal: "logs",
@@ -113,14 +114,17 @@ mod tests {
         };
         let mut seen = Vec::new();
         for second in (0..=245).step_by(5) {
-            let now = begun + Duration::from_secs(second);
-            seen.push(speeds.of(now, &labels, at(second)).items.round());
-            speeds.observe(now, vec![(labels.clone(), at(second))]);
+            let now = start + Duration::from_secs(second);
+            seen.push(rates.rate_at(now, &labels, at(second)).items.round());
+            rates.observe(now, vec![(labels.clone(), at(second))]);
         }
         assert_eq!((seen[0], seen[1], seen[24]), (0.0, 10.0, 10.0));
         assert_eq!((seen[36], seen[49]), (5.0, 0.0));
-        speeds.observe(begun, Vec::new());
-        assert_eq!(speeds.of(begun, &labels, at(9)), DeliveryRate::default());
+        rates.observe(start, Vec::new());
+        assert_eq!(
+            rates.rate_at(start, &labels, at(9)),
+            DeliveryRate::default()
+        );
 
         // The backend goes down after two minutes, and data keeps arriving.
         let outage = |second| DeliveredTotals {
@@ -128,12 +132,12 @@ mod tests {
             ..at(second)
         };
         for second in (0..=140).step_by(5) {
-            speeds.observe(
-                begun + Duration::from_secs(second),
+            rates.observe(
+                start + Duration::from_secs(second),
                 vec![(labels.clone(), outage(second))],
             );
         }
-        let rate = speeds.of(begun + Duration::from_secs(140), &labels, outage(140));
+        let rate = rates.rate_at(start + Duration::from_secs(140), &labels, outage(140));
         assert_eq!((rate.items, rate.accepted_items), (0.0, 10.0));
     }
 }

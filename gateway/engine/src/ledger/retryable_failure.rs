@@ -25,7 +25,7 @@ pub struct RetryableFailure {
 pub(super) struct RetryableFailures(Mutex<HashMap<String, RetryableFailure>>);
 
 impl RetryableFailures {
-    pub(super) fn of(&self, queue: &str) -> Option<RetryableFailure> {
+    pub(super) fn get(&self, queue: &str) -> Option<RetryableFailure> {
         self.lock().get(queue).cloned()
     }
 
@@ -37,7 +37,7 @@ impl RetryableFailures {
 /// The inherited queues of a signal and tenant share one entry, so that it can be found by name, and
 /// so do the parked queues.
 fn failure_key(queue: &str) -> String {
-    let shared = match QueueLocation::of(queue) {
+    let shared = match QueueLocation::from_queue_name(queue) {
         QueueLocation::Inherited(_) => QueueLocation::Inherited(0),
         QueueLocation::Parked(_) => QueueLocation::Parked(0),
         QueueLocation::First | QueueLocation::Second => return queue.to_owned(),
@@ -50,14 +50,14 @@ fn failure_key(queue: &str) -> String {
 
 impl Ledger {
     /// Records a failed delivery attempt.
-    pub fn set_back(&self, queue: &str, setback: RetryableFailure) {
-        let mut known = self.shared.setbacks.lock();
-        known.insert(failure_key(queue), setback);
+    pub fn record_failure(&self, queue: &str, failure: RetryableFailure) {
+        let mut known = self.shared.failures.lock();
+        known.insert(failure_key(queue), failure);
     }
 
     /// Clears a queue's failure, after a success or when its consumer stops.
-    pub fn goes_on(&self, queue: &str) {
-        let mut failures = self.shared.setbacks.lock();
+    pub fn clear_failure(&self, queue: &str) {
+        let mut failures = self.shared.failures.lock();
         if !failures.is_empty() {
             failures.remove(&failure_key(queue));
         }

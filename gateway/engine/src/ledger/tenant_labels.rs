@@ -19,7 +19,7 @@ pub(super) struct TenantLabels(RwLock<HashSet<Tenant>>);
 
 impl TenantLabels {
     /// The tenant's label value, which never changes.
-    pub(super) fn of(&self, tenant: &Tenant) -> Tenant {
+    pub(super) fn label_for(&self, tenant: &Tenant) -> Tenant {
         static OTHERS: LazyLock<Tenant> = LazyLock::new(Tenant::overflow);
         if matches!(tenant.as_str(), "" | OTHER) || self.admit(tenant) {
             tenant.clone()

@@ -129,7 +129,7 @@ impl RelabelRule {
     ///
     /// If an argument is missing, invalid or has no effect for the action.
     pub fn new(settings: RuleSettings) -> Result<Self, RuleError> {
-        check(&settings)?;
+        check_settings(&settings)?;
         let pattern = RelabelPattern::new(&settings.regex);
         let pattern = pattern.map_err(|error| RuleError {
             argument: "regex",
@@ -161,15 +161,19 @@ impl RelabelRule {
                     RelabelAction::HashMod => {
                         scratch.text.clear();
                         // Writing to a String cannot fail.
-                        let _ = write!(scratch.text, "{}", hash(value) % self.settings.modulus);
+                        let _ = write!(
+                            scratch.text,
+                            "{}",
+                            md5_suffix(value) % self.settings.modulus
+                        );
                         labels.set(target, &scratch.text);
                     }
                     RelabelAction::Lowercase => {
-                        letters(value, lower, &mut scratch.letters);
+                        map_characters(value, simple_lowercase, &mut scratch.letters);
                         labels.set(target, &scratch.letters);
                     }
                     RelabelAction::Uppercase => {
-                        letters(value, upper, &mut scratch.letters);
+                        map_characters(value, simple_uppercase, &mut scratch.letters);
                         labels.set(target, &scratch.letters);
                     }
                     _ => self.replace(labels, scratch),
@@ -231,38 +235,38 @@ impl RelabelRule {
 }
 
 /// The last eight bytes of the MD5 digest, as in Prometheus.
-fn hash(value: &str) -> u64 {
+fn md5_suffix(value: &str) -> u64 {
     let digest = Md5::digest(value.as_bytes());
     digest[8..]
         .iter()
         .fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
-fn letters(value: &str, change: fn(char) -> char, out: &mut String) {
+fn map_characters(value: &str, change: fn(char) -> char, out: &mut String) {
     out.clear();
     out.extend(value.chars().map(change));
 }
 
 /// Lowercases one character to exactly one character, as Go does.
-fn lower(letter: char) -> char {
+fn simple_lowercase(letter: char) -> char {
     match letter {
         'İ' => 'i',
-        letter => single(letter.to_lowercase(), letter),
+        letter => single_character(letter.to_lowercase(), letter),
     }
 }
 
 /// Uppercases one character to exactly one character. Greek letters with an iota subscript need the
 /// simple mapping, because the full mapping expands them.
-fn upper(letter: char) -> char {
+fn simple_uppercase(letter: char) -> char {
     let offset = match letter {
         '\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}' => 8,
         '\u{1fb3}' | '\u{1fc3}' | '\u{1ff3}' => 9,
-        _ => return single(letter.to_uppercase(), letter),
+        _ => return single_character(letter.to_uppercase(), letter),
     };
     char::from_u32(letter as u32 + offset).unwrap_or(letter)
 }
 
-fn single(mut letters: impl Iterator<Item = char>, unchanged: char) -> char {
+fn single_character(mut letters: impl Iterator<Item = char>, unchanged: char) -> char {
     match (letters.next(), letters.next()) {
         (Some(letter), None) => letter,
         _ => unchanged,
@@ -270,18 +274,20 @@ fn single(mut letters: impl Iterator<Item = char>, unchanged: char) -> char {
 }
 
 /// Validates a rule as Alloy does.
-fn check(settings: &RuleSettings) -> Result<(), RuleError> {
-    let wrong = |argument, message: String| Err(RuleError { argument, message });
+fn check_settings(settings: &RuleSettings) -> Result<(), RuleError> {
+    let invalid = |argument, message: String| Err(RuleError { argument, message });
     let action = settings.action;
-    let word = action.as_str();
+    let action_name = action.as_str();
     let has_pattern = settings.regex != RelabelPattern::DEFAULT;
     let has_replacement = settings.replacement != REPLACEMENT;
+
     if action == RelabelAction::HashMod && settings.modulus == 0 {
-        return wrong("modulus", format!("must be above 0 for {word}"));
+        return invalid("modulus", format!("must be above 0 for {action_name}"));
     }
     if action.needs_target() && settings.target_label.is_empty() {
-        return wrong("target_label", format!("is required for {word}"));
+        return invalid("target_label", format!("is required for {action_name}"));
     }
+
     let has_group = |text: &str| text.contains('$');
     if action == RelabelAction::Replace && has_group(&settings.target_label) {
         check_template("target_label", &settings.target_label)?;
@@ -289,22 +295,24 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     if action == RelabelAction::LabelMap {
         check_template("replacement", &settings.replacement)?;
     }
-    let writes_letters = matches!(action, RelabelAction::Lowercase | RelabelAction::Uppercase);
-    if (writes_letters || action.is_equality()) && has_replacement {
-        return wrong(
+
+    let changes_case = matches!(action, RelabelAction::Lowercase | RelabelAction::Uppercase);
+    if (changes_case || action.is_equality()) && has_replacement {
+        return invalid(
             "replacement",
-            format!("is not allowed for {word}; remove it"),
+            format!("is not allowed for {action_name}; remove it"),
         );
     }
-    let of_names = matches!(action, RelabelAction::LabelDrop | RelabelAction::LabelKeep);
+
+    let filters_names = matches!(action, RelabelAction::LabelDrop | RelabelAction::LabelKeep);
     let others: &[(&'static str, bool)] = &[
         (
             "source_labels",
-            of_names && !settings.source_labels.is_empty(),
+            filters_names && !settings.source_labels.is_empty(),
         ),
         (
             "target_label",
-            of_names && !settings.target_label.is_empty(),
+            filters_names && !settings.target_label.is_empty(),
         ),
         ("regex", action.is_equality() && has_pattern),
         ("modulus", settings.modulus != 0),
@@ -313,13 +321,15 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
     ];
     let given = others.iter().find(|(_, is_given)| *is_given);
     match given {
-        Some((argument, _)) if of_names => wrong(
+        Some((argument, _)) if filters_names => invalid(
             argument,
-            format!("is not allowed for {word}, which accepts only regex"),
+            format!("is not allowed for {action_name}, which accepts only regex"),
         ),
-        Some((argument, _)) if action.is_equality() => wrong(
+        Some((argument, _)) if action.is_equality() => invalid(
             argument,
-            format!("is not allowed for {word}, which accepts only source_labels and target_label"),
+            format!(
+                "is not allowed for {action_name}, which accepts only source_labels and target_label"
+            ),
         ),
         _ => Ok(()),
     }
@@ -330,24 +340,26 @@ fn check(settings: &RuleSettings) -> Result<(), RuleError> {
 fn check_template(argument: &'static str, template: &str) -> Result<(), RuleError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let bytes = template.as_bytes();
-    let mut at = 0;
-    let mut is_good = !bytes.is_empty() && !bytes[0].is_ascii_digit();
-    while is_good && at < bytes.len() {
-        if bytes[at] != b'$' {
-            is_good = !bytes[at].is_ascii_whitespace();
-            at += 1;
+    let mut index = 0;
+    let mut is_valid = !bytes.is_empty() && !bytes[0].is_ascii_digit();
+    while is_valid && index < bytes.len() {
+        if bytes[index] != b'$' {
+            is_valid = !bytes[index].is_ascii_whitespace();
+            index += 1;
             continue;
         }
-        let is_braced = bytes.get(at + 1) == Some(&b'{');
-        let start = at + 1 + usize::from(is_braced);
+
+        let is_braced = bytes.get(index + 1) == Some(&b'{');
+        let start = index + 1 + usize::from(is_braced);
         let length = bytes[start.min(bytes.len())..]
             .iter()
             .take_while(|byte| is_word(**byte))
             .count();
-        at = start + length + usize::from(is_braced);
-        is_good = length > 0 && (!is_braced || bytes.get(at - 1) == Some(&b'}'));
+        index = start + length + usize::from(is_braced);
+        is_valid = length > 0 && (!is_braced || bytes.get(index - 1) == Some(&b'}'));
     }
-    if is_good {
+
+    if is_valid {
         Ok(())
     } else {
         Err(RuleError {

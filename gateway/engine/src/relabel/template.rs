@@ -22,21 +22,23 @@ impl ReplacementTemplate {
         let mut pieces = Vec::new();
         let mut text = String::new();
         let mut rest = source;
-        while let Some((before, behind)) = rest.split_once('$') {
+        while let Some((before, after)) = rest.split_once('$') {
             text.push_str(before);
-            if let Some(behind) = behind.strip_prefix('$') {
+            if let Some(after) = after.strip_prefix('$') {
                 text.push('$');
-                rest = behind;
+                rest = after;
                 continue;
             }
-            let Some((name, behind)) = name(behind) else {
+            let Some((name, after)) = split_group_name(after) else {
                 text.push('$');
-                rest = behind;
+                rest = after;
                 continue;
             };
-            rest = behind;
+            rest = after;
+
             // An unknown group expands to nothing.
-            let numbers = number(name).map_or_else(|| pattern.group_numbers(name), |it| vec![it]);
+            let numbers = parse_group_number(name)
+                .map_or_else(|| pattern.group_numbers(name), |number| vec![number]);
             if !numbers.is_empty() {
                 if !text.is_empty() {
                     pieces.push(TemplateSegment::Text(std::mem::take(&mut text)));
@@ -44,6 +46,7 @@ impl ReplacementTemplate {
                 pieces.push(TemplateSegment::Group(numbers));
             }
         }
+
         text.push_str(rest);
         if !text.is_empty() {
             pieces.push(TemplateSegment::Text(text));
@@ -67,10 +70,10 @@ impl ReplacementTemplate {
 }
 
 /// Splits the text after a `$` into the group name and the rest.
-fn name(behind: &str) -> Option<(&str, &str)> {
-    let (inner, is_braced) = match behind.strip_prefix('{') {
+fn split_group_name(after: &str) -> Option<(&str, &str)> {
+    let (inner, is_braced) = match after.strip_prefix('{') {
         Some(inner) => (inner, true),
-        None => (behind, false),
+        None => (after, false),
     };
     let is_name = |character: char| character.is_alphanumeric() || character == '_';
     let end = inner
@@ -86,7 +89,7 @@ fn name(behind: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses a group number. A name with a leading zero is not a number.
-fn number(name: &str) -> Option<usize> {
+fn parse_group_number(name: &str) -> Option<usize> {
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
     let has_zero = name.len() > 1 && name.starts_with('0');
     (is_number && !has_zero).then(|| name.parse().ok())?

@@ -46,7 +46,7 @@ const ACTIONS: [RelabelAction; 11] = [
     RelabelAction::Uppercase,
 ];
 
-fn action(word: &str) -> RelabelAction {
+fn parse_action(word: &str) -> RelabelAction {
     let found = ACTIONS.into_iter().find(|action| action.as_str() == word);
     found.unwrap_or_else(|| panic!("no action {word}"))
 }
@@ -55,7 +55,7 @@ impl RuleSpec {
     fn compile(self) -> RelabelRule {
         let default = RuleSettings::default();
         RelabelRule::new(RuleSettings {
-            action: self.action.as_deref().map_or(default.action, action),
+            action: self.action.as_deref().map_or(default.action, parse_action),
             source_labels: self.source_labels,
             separator: self.separator.unwrap_or(default.separator),
             regex: self.regex.unwrap_or(default.regex),
@@ -67,7 +67,7 @@ impl RuleSpec {
     }
 }
 
-fn map(labels: &LabelSet) -> BTreeMap<String, String> {
+fn to_map(labels: &LabelSet) -> BTreeMap<String, String> {
     labels
         .iter()
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -80,35 +80,45 @@ fn rules_match_prometheus() {
     assert!(cases.len() > 50);
     let mut scratch = RelabelScratch::default();
     for action in ACTIONS {
-        let is_tried = cases
+        let is_covered = cases
             .iter()
             .flat_map(|case| &case.rules)
             .any(|rule| rule.action.as_deref().unwrap_or("replace") == action.as_str());
-        assert!(is_tried, "{action:?}");
+        assert!(is_covered, "{action:?}");
     }
     for case in cases {
         let rules = RelabelRules::new(case.rules.into_iter().map(RuleSpec::compile));
         let mut labels: LabelSet = case.labels.iter().collect();
-        let kept = rules.apply(&mut labels, &mut scratch);
-        let found = kept.then(|| map(&labels));
-        assert_eq!(found, case.expect, "{}", case.name);
+        let is_retained = rules.apply(&mut labels, &mut scratch);
+        let actual = is_retained.then(|| to_map(&labels));
+        assert_eq!(actual, case.expect, "{}", case.name);
     }
 }
 
 #[test]
 fn invalid_rules_name_the_argument() {
-    let of = |action| RuleSettings {
+    let with_action = |action| RuleSettings {
         action,
         ..RuleSettings::default()
     };
     let target = |action, target: &str| RuleSettings {
         target_label: target.to_owned(),
-        ..of(action)
+        ..with_action(action)
     };
+
     let table = [
-        (of(RelabelAction::Replace), "target_label is required"),
-        (of(RelabelAction::Lowercase), "target_label is required"),
-        (of(RelabelAction::KeepEqual), "target_label is required"),
+        (
+            with_action(RelabelAction::Replace),
+            "target_label is required",
+        ),
+        (
+            with_action(RelabelAction::Lowercase),
+            "target_label is required",
+        ),
+        (
+            with_action(RelabelAction::KeepEqual),
+            "target_label is required",
+        ),
         (
             target(RelabelAction::HashMod, "x"),
             "modulus must be above 0",
@@ -128,7 +138,7 @@ fn invalid_rules_name_the_argument() {
         (
             RuleSettings {
                 source_labels: vec!["a".to_owned()],
-                ..of(RelabelAction::LabelKeep)
+                ..with_action(RelabelAction::LabelKeep)
             },
             "source_labels is not allowed",
         ),
@@ -156,21 +166,21 @@ fn invalid_rules_name_the_argument() {
         (
             RuleSettings {
                 replacement: "a b".to_owned(),
-                ..of(RelabelAction::LabelMap)
+                ..with_action(RelabelAction::LabelMap)
             },
             "replacement is",
         ),
         (
             RuleSettings {
                 replacement: String::new(),
-                ..of(RelabelAction::LabelMap)
+                ..with_action(RelabelAction::LabelMap)
             },
             "replacement is",
         ),
         (
             RuleSettings {
                 regex: "(".to_owned(),
-                ..of(RelabelAction::Keep)
+                ..with_action(RelabelAction::Keep)
             },
             "regex",
         ),
@@ -179,13 +189,14 @@ fn invalid_rules_name_the_argument() {
         let error = RelabelRule::new(settings).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}, not {expected}");
     }
-    for good in [
+
+    for valid in [
         target(RelabelAction::Replace, "${1}_x$2"),
         target(RelabelAction::Replace, "service.name"),
-        of(RelabelAction::LabelMap),
-        of(RelabelAction::Keep),
+        with_action(RelabelAction::LabelMap),
+        with_action(RelabelAction::Keep),
     ] {
-        RelabelRule::new(good).unwrap();
+        RelabelRule::new(valid).unwrap();
     }
 }
 

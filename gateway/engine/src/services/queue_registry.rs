@@ -115,7 +115,8 @@ impl QueueLockRegistry {
 
     /// Like [`QueueLockRegistry::register`], for a stateful component.
     pub fn register_backlog(&self, component: Arc<str>) -> Arc<Notify> {
-        let (rescan, mut backlogs) = (Arc::default(), lock(&self.backlogs));
+        let rescan = Arc::default();
+        let mut backlogs = lock(&self.backlogs);
         backlogs.retain(|_, backlog| backlog.strong_count() > 0);
         backlogs.insert(component, Arc::downgrade(&rescan));
         rescan
@@ -123,7 +124,8 @@ impl QueueLockRegistry {
 
     /// Records the client headers that a destination forwards, until the result is dropped.
     pub fn register_headers(&self, destination: Arc<str>, names: &[String]) -> Arc<[String]> {
-        let (names, mut headers) = (Arc::<[String]>::from(names), lock(&self.headers));
+        let names = Arc::<[String]>::from(names);
+        let mut headers = lock(&self.headers);
         headers.retain(|_, names| names.strong_count() > 0);
         headers.insert(destination, Arc::downgrade(&names));
         names
@@ -184,7 +186,8 @@ impl QueueLockRegistry {
         let Some((owner, _)) = QueueKey::parse(queue) else {
             return false;
         };
-        let (component, running) = (component_of(owner), self.destinations());
+        let component = component_of(owner);
+        let running = self.destinations();
         // The load balancer reads the queues of removed backends itself.
         let reroutes = component
             .rsplit('/')

@@ -37,7 +37,7 @@ struct RemoteGraphState {
 
 impl RemoteGraph {
     /// Installs the function that loads a configuration.
-    pub fn run_by(&self, run: LoadRemoteConfig) {
+    pub fn set_loader(&self, run: LoadRemoteConfig) {
         *self.shared.run() = Some(run);
     }
 
@@ -147,19 +147,20 @@ mod tests {
 
     #[tokio::test]
     async fn remote_configuration_stops_with_the_last_handle() {
-        let beside = RemoteGraph::default();
+        let graph = RemoteGraph::default();
         let runs: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = runs.clone();
-        beside.run_by(Arc::new(move |text| {
+        graph.set_loader(Arc::new(move |text| {
             let seen = seen.clone();
             Box::pin(async move {
                 seen.lock().unwrap().push(text);
                 Ok(())
             })
         }));
-        let first = beside.hold();
+
+        let first = graph.hold();
         first.run("a".to_owned()).await.unwrap();
-        let second = beside.hold();
+        let second = graph.hold();
         assert!(!second.is_last());
         drop(first);
         assert!(second.is_last());
@@ -170,8 +171,8 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert_eq!(*runs.lock().unwrap(), ["a", ""]);
-        assert!(!beside.is_held());
-        beside.close().await;
-        assert!(beside.hold().run("b".to_owned()).await.is_err());
+        assert!(!graph.is_held());
+        graph.close().await;
+        assert!(graph.hold().run("b".to_owned()).await.is_err());
     }
 }

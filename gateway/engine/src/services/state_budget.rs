@@ -113,7 +113,8 @@ impl StateBudget {
     /// # Errors
     /// If the batch has a client that can retry it.
     pub fn push_back(&self, component: &str, context: &BatchContext) -> Result<(), Refusal> {
-        let (mut usage, tenant) = (self.usage(), &context.tenant);
+        let mut usage = self.usage();
+        let tenant = &context.tenant;
         if let Some(holder) = &context.held_by {
             let blocked = usage.blocked_inputs.entry(tenant.clone()).or_default();
             blocked.insert(holder.clone());
@@ -142,7 +143,8 @@ impl StateBudget {
     /// # Errors
     /// While the tenant is over its share because of data that the component queued earlier.
     pub fn check_input(&self, component: &str, context: &BatchContext) -> Result<(), Refusal> {
-        let (mut usage, tenant) = (self.usage(), &context.tenant);
+        let mut usage = self.usage();
+        let tenant = &context.tenant;
         let blocked = usage.blocked_inputs.get(tenant);
         if !blocked.is_some_and(|blocked| blocked.contains(component)) {
             return Ok(());
@@ -199,7 +201,8 @@ impl StateUsage {
     /// The bytes that a tenant may add.
     fn available(&self, tenant: &Tenant) -> usize {
         let free = self.limit.unwrap_or(usize::MAX).saturating_sub(self.used);
-        let (free, held) = (free as f64, self.held(tenant) as f64);
+        let free = free as f64;
+        let held = self.held(tenant) as f64;
         // The largest n for which weight * (held + n) + others <= share * (free - n).
         let solve = |share: f64, weight: f64, others: f64| {
             ((share * free - weight * held - others) / (share + weight)) as usize

@@ -121,7 +121,7 @@ impl QueueGrowth {
 
     fn seconds_until(&self, limits: [Option<u64>; 3]) -> f64 {
         let seconds = limits.into_iter().enumerate().filter_map(|(unit, limit)| {
-            Some(forecast::seconds(
+            Some(forecast::seconds_until_full(
                 self.pending[unit],
                 self.per_second[unit],
                 limit? as f64,

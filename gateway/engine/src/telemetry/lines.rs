@@ -290,19 +290,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn startup_lines_are_kept_for_the_first_subscriber() {
+    async fn startup_lines_are_buffered_for_the_first_subscriber() {
         let lines = InternalLogBuffer::default();
         lines.shared.push_line(b"starting\n");
-        let wanted = lines.want();
+        let subscriber = lines.want();
         lines.configured();
         lines.shared.push_line(b"ready\n");
-        assert_eq!(messages(&wanted.take(1).await), ["starting"]);
-        assert_eq!(messages(&wanted.take(9).await), ["ready"]);
+        assert_eq!(messages(&subscriber.take(1).await), ["starting"]);
+        assert_eq!(messages(&subscriber.take(9).await), ["ready"]);
         // A new subscription takes over, and dropping the old one does not affect it.
         let next = lines.want();
         lines.shared.push_line(b"reloaded\n");
-        assert!(wanted.take(9).await.is_empty());
-        drop(wanted);
+        assert!(subscriber.take(9).await.is_empty());
+        drop(subscriber);
         assert_eq!(messages(&next.rest()), ["reloaded"]);
         drop(next);
         lines.shared.push_line(b"unwanted\n");

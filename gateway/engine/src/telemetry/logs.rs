@@ -147,7 +147,7 @@ impl LogHandle {
 
     fn with_layers() -> (Self, Layers) {
         let settings = LogSettings::default();
-        let (filter, handle) = reload::Layer::new(filter(settings.level));
+        let (filter, handle) = reload::Layer::new(level_filter(settings.level));
         let is_json = Arc::new(AtomicBool::new(settings.format == LogFormat::Json));
 
         let lines = InternalLogBuffer::default();
@@ -175,7 +175,7 @@ impl LogHandle {
         let is_json = settings.format == LogFormat::Json;
         self.is_json.store(is_json, Ordering::Relaxed);
         // This fails only if the subscriber is gone.
-        let _ = self.filter.reload(filter(settings.level));
+        let _ = self.filter.reload(level_filter(settings.level));
     }
 
     /// The buffer of log lines.
@@ -189,7 +189,7 @@ impl LogHandle {
     }
 }
 
-fn filter(level: LogLevel) -> EnvFilter {
+fn level_filter(level: LogLevel) -> EnvFilter {
     let (ours, others) = match level {
         LogLevel::Error => ("error", "error"),
         LogLevel::Warn => ("warn", "warn"),
@@ -238,7 +238,7 @@ where
 
         for (index, (name, value)) in fields.map.iter().enumerate() {
             let space = if index == 0 { "" } else { " " };
-            write!(writer, "{space}{name}={}", logfmt(value))?;
+            write!(writer, "{space}{name}={}", format_logfmt(value))?;
         }
         writeln!(writer)
     }
@@ -255,7 +255,7 @@ fn level_name(level: tracing::Level) -> &'static str {
 
 /// Formats a logfmt value, quoting and escaping it if necessary, so that data cannot forge a log
 /// line.
-fn logfmt(value: &Value) -> String {
+fn format_logfmt(value: &Value) -> String {
     match value {
         Value::String(text) => {
             let is_plain = |c: char| !c.is_control() && !c.is_whitespace() && c != '"' && c != '=';
@@ -336,7 +336,7 @@ mod tests {
             ("\u{1b}[31m", "\"\\u001b[31m\""),
         ];
         for (text, redacted) in cases {
-            assert_eq!(logfmt(&Value::from(text)), redacted);
+            assert_eq!(format_logfmt(&Value::from(text)), redacted);
         }
     }
 }

@@ -42,7 +42,7 @@ impl MetricsRegistry {
     /// Returns a component's registry. Its instances share it, and its series are exposed until the
     /// last handle is dropped.
     #[must_use]
-    pub fn of(&self, component: &Arc<str>) -> Self {
+    pub fn for_component(&self, component: &Arc<str>) -> Self {
         let components = &mut self.lock().components;
         let shared = components.get(component).and_then(Weak::upgrade);
         let shared = shared.unwrap_or_default();
@@ -205,7 +205,7 @@ mod tests {
     fn component_series_are_merged_and_removed_with_the_component() {
         let process = MetricsRegistry::default();
         let count = |id: &str| {
-            let metrics = process.of(&id.into());
+            let metrics = process.for_component(&id.into());
             let family: Family<[(&str, String); 1], prometheus_client::metrics::counter::Counter> =
                 metrics.family("lines", "Lines");
             family.get_or_create(&[("id", id.to_owned())]).inc();

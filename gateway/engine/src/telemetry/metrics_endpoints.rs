@@ -51,15 +51,15 @@ pub const TIMEOUT_HEADER: HeaderName =
 
 impl ScrapeQuery {
     /// Reads the parameters from a request's URL and headers.
-    pub fn of(url: &Uri, headers: &HeaderMap) -> Self {
+    pub fn from_request(url: &Uri, headers: &HeaderMap) -> Self {
         let pairs = url.query().unwrap_or_default().split('&');
-        let text = |part: &str| {
+        let decode = |part: &str| {
             let spaced = part.replace('+', " ");
             percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
         };
         let pairs = pairs.filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (text(name), text(value))
+            (decode(name), decode(value))
         });
 
         let seconds = headers.get(TIMEOUT_HEADER);
@@ -137,7 +137,7 @@ impl MetricsEndpoints {
             .get(url.path())
             .map(|(_, handler)| handler.clone());
         drop(endpoints);
-        handler.map(|handler| handler(&ScrapeQuery::of(url, headers)))
+        handler.map(|handler| handler(&ScrapeQuery::from_request(url, headers)))
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {
@@ -185,15 +185,16 @@ mod tests {
         let handler = |body: &'static str| {
             move |query: &ScrapeQuery| {
                 let all = query.all("a");
-                let patience = query.patience;
-                let body = format!("{body} {:?} {patience:?}", all.collect::<Vec<_>>());
-                let exhibit = MetricsEndpoint {
+                let timeout = query.patience;
+                let body = format!("{body} {:?} {timeout:?}", all.collect::<Vec<_>>());
+                let endpoint = MetricsEndpoint {
                     content_type: "text/plain",
                     body: body.into(),
                 };
-                std::future::ready(Ok(exhibit))
+                std::future::ready(Ok(endpoint))
             }
         };
+
         assert_eq!(
             MetricsEndpoints::path_of("a.b"),
             "/api/v0/component/a.b/metrics"
@@ -202,16 +203,17 @@ mod tests {
             .parse()
             .unwrap();
         let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9.5"))]);
-        let look = async || match metrics_endpoints.scrape(&url, &headers) {
+        let scrape = async || match metrics_endpoints.scrape(&url, &headers) {
             Some(endpoints) => String::from_utf8(endpoints.await.unwrap().body.to_vec()).unwrap(),
             None => "nothing".to_owned(),
         };
-        assert_eq!(look().await, "nothing");
+        assert_eq!(scrape().await, "nothing");
+
         let first = metrics_endpoints.open("a.b", handler("first"));
         let second = metrics_endpoints.open("a.b", handler("second"));
         drop(first);
-        assert_eq!(look().await, "second [\"1 &\", \"é\"] Some(9.5s)");
+        assert_eq!(scrape().await, "second [\"1 &\", \"é\"] Some(9.5s)");
         drop(second);
-        assert_eq!(look().await, "nothing");
+        assert_eq!(scrape().await, "nothing");
     }
 }

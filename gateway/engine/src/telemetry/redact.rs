@@ -112,7 +112,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
 
     let mut hidden: Vec<(Range<usize>, String)> = Vec::new();
     for (token, is_hidden) in redact_strings(&file, &lexed.tokens, is_secret) {
-        let span = range(token);
+        let span = span_range(token);
         let literal = file.slice(token);
         if is_hidden {
             let lines = "\n".repeat(literal.matches('\n').count());
@@ -126,7 +126,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
     }
 
     for comment in lexed.comments.iter().flat_map(|group| &group.comments) {
-        let span = range(comment.span);
+        let span = span_range(comment.span);
         let ranges = secret_ranges(file.slice(comment.span), true, is_secret).into_iter();
         hidden.extend(ranges.map(|secret| (shift_range(secret, span.start), HIDDEN.to_owned())));
     }
@@ -139,7 +139,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
     self::text(&redacted).into_owned()
 }
 
-fn range(span: Span) -> Range<usize> {
+fn span_range(span: Span) -> Range<usize> {
     span.start as usize..span.end as usize
 }
 
@@ -340,7 +340,7 @@ pub fn json(value: &mut Json) {
                 let values = items.iter_mut().filter(|item| item["name"] == "value");
                 values
                     .filter_map(|item| item.get_mut("value"))
-                    .for_each(hide);
+                    .for_each(hide_strings);
             }
             items.iter_mut().for_each(json);
         }
@@ -349,7 +349,7 @@ pub fn json(value: &mut Json) {
             let is_secret = name.and_then(Json::as_str).is_some_and(authenticates);
             let has_headers = name.and_then(Json::as_str).is_some_and(holds_headers);
             let value = fields.get_mut("value").filter(|_| is_secret);
-            value.into_iter().for_each(hide);
+            value.into_iter().for_each(hide_strings);
             if has_headers {
                 hide_headers(fields);
             }
@@ -371,7 +371,7 @@ fn hide_headers(fields: &mut Map<String, Json>) {
             .filter(|entry| !is_harmless(&entry["key"]));
         entries
             .filter_map(|entry| entry.get_mut("value"))
-            .for_each(hide);
+            .for_each(hide_strings);
     }
 
     let has_harmless_key =
@@ -382,15 +382,15 @@ fn hide_headers(fields: &mut Map<String, Json>) {
         let values = body.iter_mut().filter(|item| item["name"] == "value");
         values
             .filter_map(|item| item.get_mut("value"))
-            .for_each(hide);
+            .for_each(hide_strings);
     }
 }
 
 /// Hides a string value, or all strings in a list.
-fn hide(value: &mut Json) {
+fn hide_strings(value: &mut Json) {
     match value.get_mut("value") {
         Some(Json::String(text)) if !text.is_empty() => HIDDEN.clone_into(text),
-        Some(Json::Array(items)) => items.iter_mut().for_each(hide),
+        Some(Json::Array(items)) => items.iter_mut().for_each(hide_strings),
         _ => {}
     }
 }
@@ -543,8 +543,8 @@ mod tests {
     fn excerpts_hide_secrets_and_keep_positions() {
         let file = SourceFile::new("f", "a {\n\tdsn = \"x\",\n\tb = c\n}\n");
         let found = [(14, "comma"), (21, "unknown")];
-        let found =
-            found.map(|(at, why)| syntax::Diagnostic::error(&file, Span::new(at, at + 1), why));
+        let found = found
+            .map(|(at, message)| syntax::Diagnostic::error(&file, Span::new(at, at + 1), message));
         let redacted = diagnostics(&found.into_iter().collect(), |_| vec!["dsn"]);
         let expected = "error: comma\n --> f:2:11\n  |\n2 |     dsn = \"(secret)\",\n\n\
                         error: unknown\n --> f:3:6\n  |\n3 |     b = c\n  |         ^\n";

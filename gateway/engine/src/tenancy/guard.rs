@@ -55,7 +55,9 @@ impl TenantGuard {
         policy: Arc<TenantPolicy>,
         batch: Batch,
     ) -> Result<StagedWrites, Refusal> {
-        let (tenants, tenant, items) = (&self.tenants, batch.context.tenant.clone(), batch.items());
+        let tenants = &self.tenants;
+        let tenant = batch.context.tenant.clone();
+        let items = batch.items();
         let has_series =
             matches!(batch.payload, Payload::Loki(_)) || batch.signal() == Signal::Metrics;
         let excess = if has_series {
@@ -65,11 +67,12 @@ impl TenantGuard {
         } else {
             None
         };
+
         let Batch { context, payload } = batch;
         let (payload, rejection) = match excess {
             None => (Some(payload), None),
-            Some((kept, refusal)) => {
-                let rest = series_keys::retain(&payload, kept)?;
+            Some((admitted, refusal)) => {
+                let rest = series_keys::retain(&payload, admitted)?;
                 let rejected = items.saturating_sub(rest.as_ref().map_or(0, Payload::items));
                 match tenants.over_limit(&policy, &tenant, refusal, rejected) {
                     Ok(()) => (Some(payload), None),
@@ -77,10 +80,12 @@ impl TenantGuard {
                 }
             }
         };
+
         let mut staged = match payload {
             Some(payload) => self.next.consume(Batch { context, payload }).await?,
             None => StagedWrites::nothing(),
         };
+
         if !self.is_generated {
             let queues = staged.appends.iter().map(|(queue, _)| queue);
             tenants
@@ -89,6 +94,7 @@ impl TenantGuard {
                 })
                 .or_else(|refusal| tenants.over_limit(&policy, &tenant, refusal, items))?;
         }
+
         if let Some((rejected @ 1.., message)) = rejection {
             staged.rejected += rejected;
             staged.rejection = Some(message.into_owned());
@@ -117,7 +123,8 @@ impl TenantGuard {
         let now = self.tenants.now();
         let ha_labels = active.ha_labels().cloned();
         let mut is_out_of_memory = false;
-        let kept = series_keys::classify(
+
+        let admitted = series_keys::classify(
             &batch.payload,
             ha_labels.as_ref(),
             |hash, replica, labels| {
@@ -127,7 +134,7 @@ impl TenantGuard {
             },
         )?;
 
-        let Some(limit) = active.limit.filter(|_| kept.contains(&false)) else {
+        let Some(limit) = active.limit.filter(|_| admitted.contains(&false)) else {
             return Ok(None);
         };
         let tenant = &batch.context.tenant;
@@ -152,7 +159,7 @@ impl TenantGuard {
              rejected{}",
             cause.unwrap_or_default()
         );
-        Ok(Some((kept, Refusal::invalid(name, message))))
+        Ok(Some((admitted, Refusal::invalid(name, message))))
     }
 }
 

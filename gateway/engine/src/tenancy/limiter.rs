@@ -59,7 +59,8 @@ impl TenantLimiter {
             return;
         }
         self.policy = Arc::downgrade(policy);
-        let (limits, mut old) = (policy.limits.of(tenant), std::mem::take(&mut self.buckets));
+        let limits = policy.limits.for_tenant(tenant);
+        let mut old = std::mem::take(&mut self.buckets);
         for (&key, &rate) in &limits.rates {
             if let Some(new) = RateBucket::new(key, rate) {
                 let unchanged = old.iter().position(|old| old.has_settings_of(&new));
@@ -125,6 +126,7 @@ impl TenantLimiter {
         if self.queue_bytes.is_none() && self.weight == 1 {
             return Ok(());
         }
+
         self.queues.retain(|queue| !queue.is_removed());
         for queue in staged.cloned().chain(attached.list(tenant)) {
             if self.queues.iter().all(|own| own.name() != queue.name()) {
@@ -132,6 +134,7 @@ impl TenantLimiter {
                 self.queues.push(queue);
             }
         }
+
         let queued: u64 = self.queues.iter().map(wal::Queue::pending_bytes).sum();
         let Some(limit) = self.queue_bytes.filter(|limit| queued >= *limit) else {
             return Ok(());
@@ -157,7 +160,8 @@ impl TenantLimiter {
         }
         for (name, active) in [("series", &mut self.series), ("streams", &mut self.streams)] {
             if let Some(limit) = active.limit.filter(|_| active.is_sharded) {
-                let (key, limit) = (DemandReport::key(tenant, name), limit as f64);
+                let key = DemandReport::key(tenant, name);
+                let limit = limit as f64;
                 let fraction = round.peers.get(key) - round.moving.get(key);
                 active.on_peers = (fraction.max(0.0) * limit).round() as u64;
                 round.own.add(key, active.within_limit() as f64 / limit);

@@ -140,6 +140,7 @@ impl TenantLimits {
             }
         }
         self.backend_rates.extend(&other.backend_rates);
+
         self.accept_ha_samples = other.accept_ha_samples.or(self.accept_ha_samples);
         self.ha_cluster_label = other
             .ha_cluster_label
@@ -172,7 +173,7 @@ pub struct LimitTable {
 
 impl LimitTable {
     /// The effective limits of a tenant.
-    pub fn of(&self, tenant: &Tenant) -> TenantLimits {
+    pub fn for_tenant(&self, tenant: &Tenant) -> TenantLimits {
         let mut limits = self.defaults.clone();
         for other in self.overrides_of(tenant.as_str()) {
             limits.apply(other);
@@ -193,7 +194,7 @@ impl LimitTable {
         let matching = self
             .overrides
             .iter()
-            .filter(move |(of, _)| of.matches(name));
+            .filter(move |(selector, _)| selector.matches(name));
         let from_files = self.files.iter().filter_map(move |file| file.get(name));
         matching.map(|(_, other)| other).chain(from_files)
     }

@@ -49,7 +49,8 @@ impl TenantRegistry {
     pub async fn share_limits(&self, cluster: &ClusterNode) {
         let _inbox = self.open_usage_inbox(cluster);
         let mut owners = cluster.owners();
-        let (mut last_round, mut ring_changed) = (Instant::now(), Instant::now());
+        let mut last_round = Instant::now();
+        let mut ring_changed = Instant::now();
         let mut moving = DemandReport::default();
         let mut previous = DemandReport::sum(&cluster.peer_demands().await);
         loop {
@@ -83,7 +84,8 @@ impl TenantRegistry {
     /// Saves usage if it has changed. A failure is logged, and the next call tries again.
     #[boxed]
     pub async fn save_usage(&self, storage: &Path) {
-        let (registry, path) = (self.clone(), storage.join(USAGE_FILE));
+        let registry = self.clone();
+        let path = storage.join(USAGE_FILE);
         let save = move || {
             let _saving = lock(&registry.0.saving);
             if registry.0.is_dirty.swap(false, Ordering::Relaxed)
@@ -144,7 +146,9 @@ impl TenantRegistry {
     pub(super) fn evict(&self) {
         self.0.queues.evict_removed();
 
-        let (policy, now, mut states) = (self.0.policy.load_full(), self.now(), self.states());
+        let policy = self.0.policy.load_full();
+        let now = self.now();
+        let mut states = self.states();
         for (_, state) in &states {
             let mut state = lock(state);
             let is_idle = now >= state.last_seen + IDLE_SECONDS;

@@ -55,14 +55,14 @@ const METRICS: [UsageMetric; 5] = [
         help: "Number of a tenant's items that were refused; estimated for unread requests",
         kind: MetricType::Counter,
         label: "reason",
-        samples: |usage| named(&usage.refused),
+        samples: |usage| named_counts(&usage.refused),
     },
     UsageMetric {
         name: "corten_tenant_over_limit_items",
         help: "Number of items over a tenant's limit, whether or not the limit is enforced",
         kind: MetricType::Counter,
         label: "limit",
-        samples: |usage| named(&usage.over_limit),
+        samples: |usage| named_counts(&usage.over_limit),
     },
     UsageMetric {
         name: "corten_tenant_active_series",
@@ -78,7 +78,7 @@ const METRICS: [UsageMetric; 5] = [
     },
 ];
 
-fn named(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
+fn named_counts(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
     let counts = counts.iter();
     counts.map(|(name, count)| (&**name, *count)).collect()
 }

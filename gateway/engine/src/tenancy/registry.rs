@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{
     SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantUsage,
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
-    series::SeriesCapacity, series_keys, usage::increase, usage_handoff::InheritedUsage,
+    series::SeriesCapacity, series_keys, usage::increase_count, usage_handoff::InheritedUsage,
 };
 use crate::batch::{Batch, Refusal, Signal, Tenant, TenantWeights};
 
@@ -153,7 +153,7 @@ impl TenantRegistry {
         let policy = self.0.policy.load();
         policy
             .as_deref()
-            .map(|policy| policy.limits.of(tenant))
+            .map(|policy| policy.limits.for_tenant(tenant))
             .unwrap_or_default()
     }
 
@@ -221,7 +221,9 @@ impl TenantRegistry {
         batch: &Batch,
         continues_request: bool,
     ) -> Result<RateCharge, Refusal> {
-        let (tenant, signal, items) = (&batch.context.tenant, batch.signal(), batch.items());
+        let tenant = &batch.context.tenant;
+        let signal = batch.signal();
+        let items = batch.items();
         let mut cost = RequestCost {
             signal,
             bytes: batch.payload.uncompressed_bytes(),
@@ -229,6 +231,7 @@ impl TenantRegistry {
             replicas: 1,
             continues_request,
         };
+
         let admit = |limiter: &mut TenantLimiter| {
             if let Some(replicas) = &mut limiter.series.replicas
                 && let Some(id) =
@@ -238,6 +241,7 @@ impl TenantRegistry {
             }
             limiter.admit(tenant, signal, Some(cost))
         };
+
         let state = self.state(tenant);
         if let Err(refusal) = self.with_limiter_of(&state, policy, tenant, admit) {
             self.over_limit(policy, tenant, refusal, items)?;
@@ -253,7 +257,9 @@ impl TenantRegistry {
 
     /// Counts refused items.
     pub fn count_refused(&self, tenant: &Tenant, reason: &str, items: u64) {
-        self.count(tenant, |usage| increase(&mut usage.refused, reason, items));
+        self.count(tenant, |usage| {
+            increase_count(&mut usage.refused, reason, items)
+        });
     }
 
     /// This node's usage by tenant name, including that of the nodes that it has taken over from.
@@ -276,7 +282,7 @@ impl TenantRegistry {
         items: u64,
     ) -> Result<(), Refusal> {
         self.count(tenant, |usage| {
-            increase(&mut usage.over_limit, refusal.reason, items);
+            increase_count(&mut usage.over_limit, refusal.reason, items);
         });
         if policy.only_observes {
             Ok(())
@@ -356,7 +362,8 @@ impl TenantState {
         let Some(limiter) = &self.limiter else {
             return self.usage.clone();
         };
-        let (series, streams) = (&limiter.series, &limiter.streams);
+        let series = &limiter.series;
+        let streams = &limiter.streams;
         self.usage.peak_series = self.usage.peak_series.max(series.count());
         let growing_label = series.growing_label().or(streams.growing_label());
         TenantUsage {

@@ -16,27 +16,27 @@ pub(super) fn classify(
     ha_labels: Option<&HaLabels>,
     mut keep: impl FnMut(u64, Option<ReplicaId>, HashedLabels<'_, '_>) -> bool,
 ) -> Result<Vec<bool>, Refusal> {
-    let mut kept = Vec::new();
+    let mut admitted = Vec::new();
     match payload {
         Payload::Prometheus(request) => {
             for labels in prometheus::series(request.body()).map(|series| series.labels()) {
                 let hash = xxh3_64(labels.encoded());
                 let replica = ha_labels.and_then(|names| find_series_replica(names, labels));
-                kept.push(keep(hash, replica, &mut labels.iter().map(hash_label)));
+                admitted.push(keep(hash, replica, &mut labels.iter().map(hash_label)));
             }
         }
         Payload::Loki(loki) => {
             for labels in loki.streams().iter().map(|stream| &stream.labels) {
                 let parts = labels.iter().flat_map(<[&str; 2]>::from);
                 let hash = parts.fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed));
-                kept.push(keep(hash, None, &mut labels.iter().map(hash_label)));
+                admitted.push(keep(hash, None, &mut labels.iter().map(hash_label)));
             }
         }
         Payload::Otlp(otlp) => {
             let body = otlp.bytes();
             let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
             for resource in protos::resources(&body) {
-                let identity = otlp_series::identify(resource);
+                let identity = otlp_series::hash_resource(resource);
                 let shared: Vec<_> = resource.attributes().map(hash_attribute).collect();
                 let metrics = resource.scopes().flat_map(|scope| scope.entries());
                 for metric in metrics.map(Metric::new) {
@@ -46,14 +46,14 @@ pub(super) fn classify(
                             otlp_series::hash_attributes(point.attributes(), identity ^ name.1);
                         let own = point.attributes().map(hash_attribute).chain([name]);
                         let replica = ha_labels.and_then(|names| find_point_replica(names, point));
-                        kept.push(keep(hash, replica, &mut own.chain(shared.iter().copied())));
+                        admitted.push(keep(hash, replica, &mut own.chain(shared.iter().copied())));
                     }
                 }
             }
         }
         Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => {}
     }
-    Ok(kept)
+    Ok(admitted)
 }
 
 /// The replica that sent a request. As in Mimir, the first series decides.
@@ -91,10 +91,10 @@ fn find_point_replica(names: &HaLabels, point: DataPoint<'_>) -> Option<ReplicaI
 }
 
 /// Returns the part of a payload that [`classify`] kept, if there is any.
-pub(super) fn retain(payload: &Payload, kept: Vec<bool>) -> Result<Option<Payload>, Refusal> {
+pub(super) fn retain(payload: &Payload, admitted: Vec<bool>) -> Result<Option<Payload>, Refusal> {
     const KEPT: usize = 1;
-    let mut kept = kept.into_iter();
-    let mut next_part = || kept.next().map_or(KEPT, usize::from);
+    let mut admitted = admitted.into_iter();
+    let mut next_part = || admitted.next().map_or(KEPT, usize::from);
     let parts = match payload {
         Payload::Prometheus(request) => request.partition(|_| next_part(), |_| KEPT),
         Payload::Otlp(otlp) => otlp.partition(SplitGranularity::Item, |_| next_part())?,

@@ -16,9 +16,9 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> T {
     parsed.unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             let backup = path.with_extension("json.corrupt");
-            let kept_at = fs::rename(path, &backup).map_or(path, |()| &backup);
+            let preserved_path = fs::rename(path, &backup).map_or(path, |()| &backup);
             tracing::error!(
-                path = %kept_at.display(),
+                path = %preserved_path.display(),
                 "failed to read saved state; starting without it: {error}"
             );
         }

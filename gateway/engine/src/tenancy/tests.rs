@@ -14,7 +14,7 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 
 /// One line in each of the streams `{job="api", pod=N}`.
-fn lines(tenant: &str, pods: std::ops::Range<u32>) -> Batch {
+fn loki_batch(tenant: &str, pods: std::ops::Range<u32>) -> Batch {
     let stream = |pod: u32| LokiStream {
         labels: [("job", "api"), ("pod", &*pod.to_string())]
             .into_iter()
@@ -45,14 +45,14 @@ fn items_per_second(limit: f64) -> TenantLimits {
     }
 }
 
-fn streams(limit: u64) -> TenantLimits {
+fn stream_limit(limit: u64) -> TenantLimits {
     TenantLimits {
         active_streams: Some(limit),
         ..TenantLimits::default()
     }
 }
 
-fn policy(defaults: TenantLimits) -> Arc<TenantPolicy> {
+fn policy_with(defaults: TenantLimits) -> Arc<TenantPolicy> {
     Arc::new(TenantPolicy {
         limits: LimitTable {
             defaults,
@@ -63,13 +63,13 @@ fn policy(defaults: TenantLimits) -> Arc<TenantPolicy> {
     })
 }
 
-fn node(policy: &Arc<TenantPolicy>) -> TenantRegistry {
+fn new_registry(policy: &Arc<TenantPolicy>) -> TenantRegistry {
     let registry = TenantRegistry::new(1 << 20);
     registry.install(policy);
     registry
 }
 
-async fn guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
+async fn run_guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
     struct NullConsumer;
     impl Consumer for NullConsumer {
         fn consume(&self, _: Batch) -> crate::batch::ConsumeFuture<'_> {
@@ -81,7 +81,7 @@ async fn guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
 }
 
 /// One round of gossip, in which each node sees the reports of the previous round.
-fn gossip(nodes: &[TenantRegistry], reports: &mut [String]) {
+fn exchange_reports(nodes: &[TenantRegistry], reports: &mut [String]) {
     let previous = reports.to_vec();
     for (index, node) in nodes.iter().enumerate() {
         let mut others = previous.clone();
@@ -99,9 +99,11 @@ fn gossip(nodes: &[TenantRegistry], reports: &mut [String]) {
 async fn cluster_limit_holds_however_traffic_is_spread() {
     // Requests of 10 items in each 10 ms, so 1 is the limit.
     for requests in [[5, 0, 0], [3, 3, 3], [20, 1, 0], [1, 0, 0]] {
-        let (policy, batch) = (policy(items_per_second(1000.0)), lines("a", 0..10));
-        let nodes = [(); 3].map(|()| node(&policy));
-        let (mut reports, mut accepted) = (vec![String::new(); 3], 0);
+        let policy = policy_with(items_per_second(1000.0));
+        let batch = loki_batch("a", 0..10);
+        let nodes = [(); 3].map(|()| new_registry(&policy));
+        let mut reports = vec![String::new(); 3];
+        let mut accepted = 0;
         for tick in 1..=1500 {
             advance(SECOND / 100).await;
             for (node, requests) in nodes.iter().zip(requests) {
@@ -112,7 +114,7 @@ async fn cluster_limit_holds_however_traffic_is_spread() {
                 }
             }
             if tick % 100 == 0 {
-                gossip(&nodes, &mut reports);
+                exchange_reports(&nodes, &mut reports);
             }
         }
         assert!((950..=1050).contains(&accepted), "{requests:?}: {accepted}");
@@ -121,10 +123,13 @@ async fn cluster_limit_holds_however_traffic_is_spread() {
 
 #[tokio::test(start_paused = true)]
 async fn request_larger_than_the_burst_passes_and_is_paid_for_later() {
-    let policy = policy(items_per_second(10.0));
-    let node = node(&policy);
-    node.charge(&policy, &lines("a", 0..69), false).unwrap();
-    let refusal = node.charge(&policy, &lines("a", 0..1), false).unwrap_err();
+    let policy = policy_with(items_per_second(10.0));
+    let node = new_registry(&policy);
+    node.charge(&policy, &loki_batch("a", 0..69), false)
+        .unwrap();
+    let refusal = node
+        .charge(&policy, &loki_batch("a", 0..1), false)
+        .unwrap_err();
     assert_eq!(
         refusal.kind,
         RefusalKind::Throttled {
@@ -132,58 +137,65 @@ async fn request_larger_than_the_burst_passes_and_is_paid_for_later() {
         }
     );
     assert!(refusal.message.contains("logs.items_per_second = 10"));
-    node.charge(&policy, &lines("b", 0..1), false).unwrap();
+    node.charge(&policy, &loki_batch("b", 0..1), false).unwrap();
     node.check_rates(&policy, &Tenant::sanitize("a"), Signal::Traces)
         .unwrap();
     advance(5 * SECOND).await;
-    node.charge(&policy, &lines("a", 0..1), false).unwrap();
+    node.charge(&policy, &loki_batch("a", 0..1), false).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn debt_ends_with_a_refund_or_a_new_limit_but_not_with_a_reload() {
-    let (first, batch) = (policy(items_per_second(10.0)), lines("a", 0..100));
-    let node = node(&first);
+    let first = policy_with(items_per_second(10.0));
+    let batch = loki_batch("a", 0..100);
+    let node = new_registry(&first);
     node.charge(&first, &batch, false).unwrap().refund();
     node.charge(&first, &batch, false).unwrap();
     assert!(
-        node.charge(&policy(items_per_second(10.0)), &batch, false)
+        node.charge(&policy_with(items_per_second(10.0)), &batch, false)
             .is_err()
     );
     assert!(
-        node.charge(&policy(items_per_second(11.0)), &batch, false)
+        node.charge(&policy_with(items_per_second(11.0)), &batch, false)
             .is_ok()
     );
     assert!(
-        node.charge(&policy(items_per_second(0.0)), &batch, false)
+        node.charge(&policy_with(items_per_second(0.0)), &batch, false)
             .is_err()
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn existing_streams_keep_flowing_and_idle_ones_make_space() {
-    let node = node(&policy(streams(10)));
-    let staged = guard(&node, lines("a", 0..200)).await;
+    let node = new_registry(&policy_with(stream_limit(10)));
+    let staged = run_guard(&node, loki_batch("a", 0..200)).await;
     assert_eq!(staged.rejected, 190);
     assert!(staged.rejection.unwrap().ends_with("\"pod\""));
     advance(40 * SECOND).await;
-    assert_eq!(guard(&node, lines("a", 0..4)).await.rejected, 0);
+    assert_eq!(run_guard(&node, loki_batch("a", 0..4)).await.rejected, 0);
     advance(40 * SECOND).await;
     node.evict();
-    assert_eq!(guard(&node, lines("a", 50..60)).await.rejected, 4);
+    assert_eq!(run_guard(&node, loki_batch("a", 50..60)).await.rejected, 4);
 }
 
 #[tokio::test(start_paused = true)]
 async fn streams_on_other_nodes_count_unless_they_may_be_moving() {
-    let nodes = [(); 2].map(|()| node(&policy(streams(10))));
-    guard(&nodes[0], lines("a", 0..6)).await;
-    guard(&nodes[1], lines("a", 6..8)).await;
+    let nodes = [(); 2].map(|()| new_registry(&policy_with(stream_limit(10))));
+    run_guard(&nodes[0], loki_batch("a", 0..6)).await;
+    run_guard(&nodes[1], loki_batch("a", 6..8)).await;
     let mut reports = vec![String::new(); 2];
-    gossip(&nodes, &mut reports);
-    gossip(&nodes, &mut reports);
-    assert_eq!(guard(&nodes[1], lines("a", 6..20)).await.rejected, 10);
+    exchange_reports(&nodes, &mut reports);
+    exchange_reports(&nodes, &mut reports);
+    assert_eq!(
+        run_guard(&nodes[1], loki_batch("a", 6..20)).await.rejected,
+        10
+    );
     let peers = DemandReport::sum(&reports[..1]);
     nodes[1].rebalance(SECOND, &peers, &peers);
-    assert_eq!(guard(&nodes[1], lines("a", 0..6)).await.rejected, 0);
+    assert_eq!(
+        run_guard(&nodes[1], loki_batch("a", 0..6)).await.rejected,
+        0
+    );
 }
 
 #[test]
@@ -207,18 +219,19 @@ fn flood_of_names_keeps_large_tenants_totals_and_bounded_metrics() {
 }
 
 #[test]
-fn corrupt_usage_file_is_kept() {
+fn corrupt_usage_file_is_preserved() {
     let storage = tempfile::tempdir().unwrap();
     std::fs::write(storage.path().join("tenant-usage.json"), "{\"a\":").unwrap();
     TenantRegistry::new(0).restore_usage(storage.path());
-    let kept = std::fs::read(storage.path().join("tenant-usage.json.corrupt"));
-    assert_eq!(kept.unwrap(), b"{\"a\":");
+    let backup = std::fs::read(storage.path().join("tenant-usage.json.corrupt"));
+    assert_eq!(backup.unwrap(), b"{\"a\":");
 }
 
 #[test]
 fn policy_outlives_its_predecessor_and_shutdown() {
-    let (old, new) = (policy(streams(1)), policy(streams(2)));
-    let node = node(&old);
+    let old = policy_with(stream_limit(1));
+    let new = policy_with(stream_limit(2));
+    let node = new_registry(&old);
     node.uninstall(&old);
     assert!(node.policy("receiver").is_none());
     node.install(&new);
@@ -231,10 +244,13 @@ fn policy_outlives_its_predecessor_and_shutdown() {
 #[test]
 fn batch_may_name_a_thousand_tenants() {
     assert_eq!(
-        lines("", 0..1000).split_by_tenant("pod").unwrap().len(),
+        loki_batch("", 0..1000)
+            .split_by_tenant("pod")
+            .unwrap()
+            .len(),
         1000
     );
-    let refusal = lines("", 0..1001).split_by_tenant("pod").unwrap_err();
+    let refusal = loki_batch("", 0..1001).split_by_tenant("pod").unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::TooLarge);
 }
 
@@ -244,8 +260,9 @@ async fn second_signal_of_a_request_is_refused_only_by_its_own_limit() {
         let mut limits = items_per_second(1.0);
         let (key, rate) = limits.rates.pop_first().unwrap();
         limits.rates.insert(RateKey { signal, ..key }, rate);
-        let (policy, batch) = (policy(limits), lines("a", 0..5));
-        let node = node(&policy);
+        let policy = policy_with(limits);
+        let batch = loki_batch("a", 0..5);
+        let node = new_registry(&policy);
         node.charge(&policy, &batch, false).unwrap();
         assert_eq!(node.charge(&policy, &batch, true).is_ok(), passes);
     }
@@ -253,7 +270,7 @@ async fn second_signal_of_a_request_is_refused_only_by_its_own_limit() {
 
 #[test]
 fn new_tenant_replaces_the_old_one_in_a_custom_header() {
-    let mut batch = lines("edge", 7..8);
+    let mut batch = loki_batch("edge", 7..8);
     batch.context.metadata = crate::batch::RequestMetadata::new([("x-team".into(), "edge".into())]);
     let parts = batch.split_by_tenant("pod").unwrap();
     assert!(

@@ -64,10 +64,10 @@ impl TenantUsage {
             self.accept(signal, usage);
         }
         for (reason, items) in &other.refused {
-            increase(&mut self.refused, reason, *items);
+            increase_count(&mut self.refused, reason, *items);
         }
         for (limit, items) in &other.over_limit {
-            increase(&mut self.over_limit, limit, *items);
+            increase_count(&mut self.over_limit, limit, *items);
         }
         self.active_series += other.active_series;
         self.active_streams += other.active_streams;
@@ -90,7 +90,7 @@ impl TenantUsage {
 }
 
 /// Increases a named count, and allocates the name only the first time.
-pub(super) fn increase(counts: &mut BTreeMap<String, u64>, name: &str, items: u64) {
+pub(super) fn increase_count(counts: &mut BTreeMap<String, u64>, name: &str, items: u64) {
     if let Some(count) = counts.get_mut(name) {
         *count += items;
     } else {

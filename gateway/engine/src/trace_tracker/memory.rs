@@ -28,7 +28,7 @@ pub struct SpanObservation {
     /// The number of spans that it accepted.
     pub taken: u32,
     /// The number of spans that it forwarded.
-    pub handed_on: u32,
+    pub forwarded: u32,
     /// The number of spans that it refused.
     pub refused: u32,
     /// The component's most recent refusal, if it refused any of these spans.
@@ -48,7 +48,7 @@ struct TraceStep {
     /// Seconds since the Unix epoch.
     at: u32,
     taken: u32,
-    handed_on: u32,
+    forwarded: u32,
     refused: u32,
     delivered: u32,
     dropped: u32,
@@ -81,35 +81,37 @@ impl TraceIndex {
         self.since
     }
 
-    pub(super) fn add(&mut self, passing: &BatchEvent, spans: HashMap<TraceId, u32>) {
+    pub(super) fn add(&mut self, event: &BatchEvent, spans: HashMap<TraceId, u32>) {
         let known = self.components.iter();
-        let mut known = known.map(|known| **known == *passing.component);
-        let component = known.position(|is_it| is_it).unwrap_or_else(|| {
-            self.components.push(passing.component.clone());
+        let mut known = known.map(|known| **known == *event.component);
+        let component = known.position(|is_match| is_match).unwrap_or_else(|| {
+            self.components.push(event.component.clone());
             self.components.len() - 1
         }) as u32;
-        if let BatchOutcome::Refused(why) = &passing.outcome {
-            self.refusals.insert(component, why.clone());
+
+        if let BatchOutcome::Refused(refusal) = &event.outcome {
+            self.refusals.insert(component, refusal.clone());
         }
-        let drop_reason = match &passing.outcome {
+        let drop_reason = match &event.outcome {
             BatchOutcome::Dropped(reason) | BatchOutcome::PartlyDropped(reason) => {
                 u16::try_from(self.drop_reasons.insert_full(reason.clone()).0).ok()
             }
             _ => None,
         };
-        let at = passing.at.duration_since(UNIX_EPOCH).unwrap_or_default();
+
+        let at = event.at.duration_since(UNIX_EPOCH).unwrap_or_default();
         for (id, spans) in spans {
             let steps = self.steps(id);
-            let place = steps.iter().position(|step| step.component == component);
-            let place = match place {
-                Some(place) => place,
+            let index = steps.iter().position(|step| step.component == component);
+            let index = match index {
+                Some(index) => index,
                 None if steps.len() >= STEPS_MAX => continue,
                 None => {
                     steps.push(TraceStep {
                         component,
                         at: 0,
                         taken: 0,
-                        handed_on: 0,
+                        forwarded: 0,
                         refused: 0,
                         delivered: 0,
                         dropped: 0,
@@ -119,13 +121,14 @@ impl TraceIndex {
                     steps.len() - 1
                 }
             };
-            let step = &mut steps[place];
+
+            let step = &mut steps[index];
             step.at = step.at.max(at.as_secs() as u32);
-            step.first = step.first.min(passing.sequence);
+            step.first = step.first.min(event.sequence);
             step.drop_reason = drop_reason.or(step.drop_reason);
-            let count = match passing.outcome {
+            let count = match event.outcome {
                 BatchOutcome::Taken => &mut step.taken,
-                BatchOutcome::HandedOn => &mut step.handed_on,
+                BatchOutcome::HandedOn => &mut step.forwarded,
                 BatchOutcome::Refused(_) => &mut step.refused,
                 BatchOutcome::Delivered => &mut step.delivered,
                 BatchOutcome::Dropped(_) => &mut step.dropped,
@@ -155,7 +158,7 @@ impl TraceIndex {
             component: self.components[step.component as usize].clone(),
             at: UNIX_EPOCH + Duration::from_secs(step.at.into()),
             taken: step.taken,
-            handed_on: step.handed_on,
+            forwarded: step.forwarded,
             refused: step.refused,
             delivered: step.delivered,
             dropped: step.dropped,
@@ -173,7 +176,7 @@ impl TraceIndex {
 }
 
 /// Counts a batch's spans per trace. Returns `None` if it cannot be read.
-pub(super) fn traces(batch: &Batch) -> Option<HashMap<TraceId, u32>> {
+pub(super) fn count_spans_by_trace(batch: &Batch) -> Option<HashMap<TraceId, u32>> {
     let Payload::Otlp(otlp) = &batch.payload else {
         return None;
     };
@@ -195,14 +198,14 @@ mod tests {
     fn retains_recent_traces_within_the_bound() {
         let mut memory = TraceIndex::default();
         let id = |number: usize| (number as u128).to_be_bytes();
-        let passing = BatchEvent {
+        let event = BatchEvent {
             component: Arc::from("a"),
             at: SystemTime::now(),
             sequence: 0,
             outcome: BatchOutcome::Taken,
         };
         for number in 0..3 * TRACES_MAX {
-            memory.add(&passing, HashMap::from([(id(number), 1)]));
+            memory.add(&event, HashMap::from([(id(number), 1)]));
         }
         assert!(memory.young.len() + memory.old.len() <= 2 * TRACES_MAX);
         assert_eq!(memory.observations(&id(2 * TRACES_MAX + 1)).len(), 1);

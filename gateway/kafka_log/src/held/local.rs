@@ -11,8 +11,8 @@ use crate::{copies, cursor::QueueHash, envelope::unix_milliseconds};
 /// rejection of a letter, so equal data from two requests has two IDs.
 pub(super) fn record_id(queue: &str, record: &wal::Record) -> u64 {
     let fields = [
-        QueueKey::parse(queue).map_or(0, |(_, key)| QueueHash::of(&key).0),
-        QueueLocation::of(queue).level(),
+        QueueKey::parse(queue).map_or(0, |(_, key)| QueueHash::from_key(&key).0),
+        QueueLocation::from_queue_name(queue).level(),
         unix_milliseconds(record.accepted_at),
         xxh64(&record.attributes, 0),
     ];

@@ -86,7 +86,7 @@ impl LeftoverCopies {
             }
 
             let is_renamed = *name != key.queue_name(&reader.destination, QueueLocation::First);
-            let stalled = window.stalled_partitions(QueueHash::of(&key));
+            let stalled = window.stalled_partitions(QueueHash::from_key(&key));
             let unowned = leftovers.extract_if(|_, (position, origin)| {
                 origin.topic == window.topic_hash
                     && (is_renamed
@@ -96,7 +96,7 @@ impl LeftoverCopies {
             });
             let positions: BTreeSet<_> = unowned.map(|(_, (position, _))| position).collect();
             if !positions.is_empty() {
-                copies::remove(services, &queue, positions).await?;
+                copies::remove_records(services, &queue, positions).await?;
             }
         }
         Ok(())

@@ -85,9 +85,9 @@ impl QueuedMessages {
         }
     }
 
-    pub(super) fn retain(&mut self, is_kept: impl FnMut(&mut QueuedMessage) -> bool) {
+    pub(super) fn retain(&mut self, keep: impl FnMut(&mut QueuedMessage) -> bool) {
         let count = self.messages.len();
-        self.messages.retain_mut(is_kept);
+        self.messages.retain_mut(keep);
         if self.messages.len() < count {
             self.bytes = self.messages.iter().map(|message| message.bytes).sum();
             self.progressed_at = Instant::now();

@@ -28,13 +28,13 @@ const GZIP: &[u8] = b"\x1f\x8b";
 type Labels = Vec<(String, String)>;
 
 /// Converts a batch to an entry of the live view.
-pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::BatchView {
+pub(super) fn batch_view(batch: &Batch, at: SystemTime) -> ui::BatchView {
     let content = match &batch.payload {
-        Payload::Otlp(otlp) => open(otlp),
+        Payload::Otlp(otlp) => otlp_content(otlp),
         Payload::OtlpProfiles(profiles) => BatchContent::Profiles(otlp_profiles(&profiles.body)),
-        Payload::Prometheus(series) => BatchContent::Samples(samples(series)),
-        Payload::Loki(loki) => BatchContent::Lines(lines(loki)),
-        Payload::Pyroscope(profiles) => BatchContent::Profiles(self::profiles(profiles)),
+        Payload::Prometheus(series) => BatchContent::Samples(sample_views(series)),
+        Payload::Loki(loki) => BatchContent::Lines(line_views(loki)),
+        Payload::Pyroscope(profiles) => BatchContent::Profiles(profile_views(profiles)),
     };
     ui::BatchView {
         at,
@@ -45,7 +45,7 @@ pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::BatchView {
     }
 }
 
-fn open(otlp: &OtlpPayload) -> BatchContent {
+fn otlp_content(otlp: &OtlpPayload) -> BatchContent {
     if otlp.frame().plain_length > BYTES_MAX {
         return BatchContent::Hidden("too large to be shown".to_owned());
     }
@@ -53,6 +53,7 @@ fn open(otlp: &OtlpPayload) -> BatchContent {
         Ok(body) => body,
         Err(error) => return BatchContent::Hidden(error.to_string()),
     };
+
     let entries = resources(&body).flat_map(|resource| {
         let entries = resource.scopes().flat_map(|scope| scope.entries());
         entries.map(move |entry| (resource, entry))
@@ -61,28 +62,28 @@ fn open(otlp: &OtlpPayload) -> BatchContent {
         protos::Signal::Logs => BatchContent::Lines(
             entries
                 .take(SHOWN)
-                .map(|(of, entry)| record(of, LogRecord::new(entry)))
+                .map(|(resource, entry)| log_view(resource, LogRecord::new(entry)))
                 .collect(),
         ),
         protos::Signal::Traces => BatchContent::Spans(
             entries
                 .take(SHOWN)
-                .map(|(of, entry)| span(of, protos::Span::new(entry)))
+                .map(|(resource, entry)| span_view(resource, protos::Span::new(entry)))
                 .collect(),
         ),
         protos::Signal::Metrics => {
-            let points = entries.flat_map(|(of, entry)| {
+            let points = entries.flat_map(|(resource, entry)| {
                 let metric = Metric::new(entry);
                 metric
                     .points()
-                    .map(move |point| self::point(of, metric, point))
+                    .map(move |point| point_view(resource, metric, point))
             });
             BatchContent::Samples(points.take(SHOWN).collect())
         }
     }
 }
 
-fn record(resource: Resource<'_>, record: LogRecord<'_>) -> LogLine {
+fn log_view(resource: Resource<'_>, record: LogRecord<'_>) -> LogLine {
     let time = match record.time_unix_nano() {
         0 => record.observed_time_unix_nano(),
         time => time,
@@ -90,12 +91,12 @@ fn record(resource: Resource<'_>, record: LogRecord<'_>) -> LogLine {
     LogLine {
         time,
         severity: record.severity_text().to_owned(),
-        text: short(&record.body().to_text()),
-        labels: attributes(record.attributes().chain(resource.attributes())),
+        text: truncate_text(&record.body().to_text()),
+        labels: attribute_labels(record.attributes().chain(resource.attributes())),
     }
 }
 
-fn span(resource: Resource<'_>, span: protos::Span<'_>) -> SpanView {
+fn span_view(resource: Resource<'_>, span: protos::Span<'_>) -> SpanView {
     /// The OTLP status code of a failed span.
     const ERROR: i32 = 2;
     let service = resource.attribute("service.name");
@@ -104,30 +105,31 @@ fn span(resource: Resource<'_>, span: protos::Span<'_>) -> SpanView {
         trace: HEXLOWER.encode(span.trace_id()),
         id: HEXLOWER.encode(span.span_id()),
         parent: HEXLOWER.encode(span.parent_span_id()),
-        name: short(span.name()),
+        name: truncate_text(span.name()),
         service: service.unwrap_or_default(),
         start: span.start_time_unix_nano(),
         end: span.end_time_unix_nano(),
         is_error: span.status_code() == ERROR,
-        labels: attributes(span.attributes().chain(resource.attributes())),
+        labels: attribute_labels(span.attributes().chain(resource.attributes())),
     }
 }
 
-fn point(resource: Resource<'_>, metric: Metric<'_>, point: DataPoint<'_>) -> SampleView {
+fn point_view(resource: Resource<'_>, metric: Metric<'_>, point: DataPoint<'_>) -> SampleView {
     SampleView {
         time: point.time_unix_nano(),
         name: metric.name().to_owned(),
         value: match point.number() {
             Some(number) => number.to_string(),
-            None => sum(&point),
+            None => format_count_and_sum(&point),
         },
-        labels: attributes(point.attributes().chain(resource.attributes())),
+        labels: attribute_labels(point.attributes().chain(resource.attributes())),
     }
 }
 
 /// Formats the count and sum of a histogram or summary. Both use the same field numbers.
-fn sum(point: &DataPoint<'_>) -> String {
-    let (mut count, mut sum) = (0, 0.0);
+fn format_count_and_sum(point: &DataPoint<'_>) -> String {
+    let mut count = 0;
+    let mut sum = 0.0;
     for field in point.fields() {
         match (field.number, field.value) {
             (4, protos::Value::Fixed64(value)) => count = value,
@@ -138,7 +140,7 @@ fn sum(point: &DataPoint<'_>) -> String {
     format!("count {count}, sum {sum}")
 }
 
-fn samples(series: &PrometheusPayload) -> Vec<SampleView> {
+fn sample_views(series: &PrometheusPayload) -> Vec<SampleView> {
     let body = series.body();
     let all = prometheus::series(body).flat_map(|series| {
         let sample = move |milliseconds: i64, value: String| {
@@ -151,28 +153,30 @@ fn samples(series: &PrometheusPayload) -> Vec<SampleView> {
                 name: labels.get(prometheus::NAME).to_owned(),
                 value,
                 labels: others
-                    .map(|(name, value)| (name.to_owned(), short(value)))
+                    .map(|(name, value)| (name.to_owned(), truncate_text(value)))
                     .collect(),
             }
         };
-        let numbers = series.samples().map(move |it| {
-            let value = if prometheus::is_stale(it.value) {
+
+        let numbers = series.samples().map(move |point| {
+            let value = if prometheus::is_stale(point.value) {
                 "gone".to_owned()
             } else {
-                it.value.to_string()
+                point.value.to_string()
             };
-            sample(it.timestamp, value)
+            sample(point.timestamp, value)
         });
-        let histograms = series.histograms().map(move |it| {
-            let value = format!("count {}, sum {}", it.count(), it.sum());
-            sample(it.timestamp(), value)
+        let histograms = series.histograms().map(move |point| {
+            let value = format!("count {}, sum {}", point.count(), point.sum());
+            sample(point.timestamp(), value)
         });
         numbers.chain(histograms)
     });
+
     all.take(SHOWN).collect()
 }
 
-fn lines(loki: &LokiPayload) -> Vec<LogLine> {
+fn line_views(loki: &LokiPayload) -> Vec<LogLine> {
     let entries = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
         entries.map(move |entry| (&stream.labels, entry))
@@ -184,16 +188,16 @@ fn lines(loki: &LokiPayload) -> Vec<LogLine> {
         LogLine {
             time: u64::try_from(entry.timestamp_nanoseconds).unwrap_or_default(),
             severity: String::new(),
-            text: short(&entry.line),
+            text: truncate_text(&entry.line),
             labels: labels
-                .map(|(name, value)| (name.to_owned(), short(value)))
+                .map(|(name, value)| (name.to_owned(), truncate_text(value)))
                 .collect(),
         }
     };
     entries.take(SHOWN).map(line).collect()
 }
 
-fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
+fn profile_views(profiles: &PyroscopePayload) -> Vec<ProfileView> {
     let profile = |profile: &crate::batch::LabeledProfile| {
         let bytes = profile.content.bytes();
         let codec = if bytes.starts_with(GZIP) {
@@ -202,27 +206,29 @@ fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
             Codec::Identity
         };
         let labels = profile.labels.iter();
-        let shown = ProfileView {
+        let view = ProfileView {
             labels: labels
-                .map(|(name, value)| (name.to_owned(), short(value)))
+                .map(|(name, value)| (name.to_owned(), truncate_text(value)))
                 .collect(),
             size: bytes.len() as u64,
             ..ProfileView::default()
         };
+
         let Ok(plain) = codec.inflate(bytes, BYTES_MAX, &mut |_| Ok(())) else {
-            return shown;
+            return view;
         };
         match pprof::flame_graph(&plain.bytes) {
             Ok(flame_graph) => ProfileView {
                 kind: flame_graph.kind.to_owned(),
                 unit: flame_graph.unit.to_owned(),
-                whole: call(&flame_graph.whole),
-                ..shown
+                whole: call_tree(&flame_graph.whole),
+                ..view
             },
             // The profile is not in pprof format.
-            Err(_) => shown,
+            Err(_) => view,
         }
     };
+
     profiles
         .profiles()
         .iter()
@@ -234,7 +240,7 @@ fn profiles(profiles: &PyroscopePayload) -> Vec<ProfileView> {
 fn otlp_profiles(body: &[u8]) -> Vec<ProfileView> {
     let views = resources(body).flat_map(|resource| {
         protos::profiles::of_resource(resource).map(move |profile| ProfileView {
-            labels: attributes(resource.attributes().take(SHOWN)),
+            labels: attribute_labels(resource.attributes().take(SHOWN)),
             size: profile.len() as u64,
             ..ProfileView::default()
         })
@@ -242,21 +248,26 @@ fn otlp_profiles(body: &[u8]) -> Vec<ProfileView> {
     views.take(PROFILES_SHOWN).collect()
 }
 
-fn call(flame: &pprof::FlameNode<'_>) -> CallNode {
+fn call_tree(flame: &pprof::FlameNode<'_>) -> CallNode {
     CallNode {
-        name: short(flame.name),
+        name: truncate_text(flame.name),
         value: flame.value,
-        calls: flame.calls.iter().map(call).collect(),
+        calls: flame.calls.iter().map(call_tree).collect(),
     }
 }
 
-fn attributes<'a>(attributes: impl Iterator<Item = Attribute<'a>>) -> Labels {
-    let label = |it: Attribute<'a>| (it.key.to_owned(), short(&it.value.to_text()));
+fn attribute_labels<'a>(attributes: impl Iterator<Item = Attribute<'a>>) -> Labels {
+    let label = |attribute: Attribute<'a>| {
+        (
+            attribute.key.to_owned(),
+            truncate_text(&attribute.value.to_text()),
+        )
+    };
     attributes.map(label).collect()
 }
 
 /// Truncates a string for display.
-fn short(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
@@ -270,7 +281,7 @@ mod tests {
     use super::*;
     use crate::batch::BatchContext;
 
-    fn shown(signal: protos::Signal, request: &serde_json::Value) -> BatchContent {
+    fn decode_content(signal: protos::Signal, request: &serde_json::Value) -> BatchContent {
         let text = request.to_string();
         let budget = protos::Budget::for_bodies(text.len() as u64);
         let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
@@ -278,7 +289,7 @@ mod tests {
             context: BatchContext::default(),
             payload: Payload::Otlp(OtlpPayload::plain(signal, 1, body.into())),
         };
-        decode(&batch, SystemTime::UNIX_EPOCH).content
+        batch_view(&batch, SystemTime::UNIX_EPOCH).content
     }
 
     #[test]
@@ -289,7 +300,7 @@ mod tests {
         let span = json!({ "traceId": "0a".repeat(16), "spanId": "0b".repeat(8), "name": "GET", "startTimeUnixNano": "5",
             "endTimeUnixNano": "9", "status": { "code": 2 }, "attributes": attribute("route", "/") });
         let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span] }] }] });
-        let BatchContent::Spans(spans) = shown(protos::Signal::Traces, &request) else {
+        let BatchContent::Spans(spans) = decode_content(protos::Signal::Traces, &request) else {
             panic!("no spans");
         };
         let span = &spans[0];
@@ -303,7 +314,8 @@ mod tests {
         let point = json!({ "timeUnixNano": "7", "count": "4", "sum": 1.5, "bucketCounts": ["4"], "explicitBounds": [] });
         let metric = json!({ "name": "took", "histogram": { "dataPoints": [point] } });
         let request = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": [metric] }] }] });
-        let BatchContent::Samples(samples) = shown(protos::Signal::Metrics, &request) else {
+        let BatchContent::Samples(samples) = decode_content(protos::Signal::Metrics, &request)
+        else {
             panic!("no samples");
         };
         assert_eq!(

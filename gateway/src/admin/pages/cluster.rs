@@ -19,21 +19,21 @@ pub(super) struct SearchQuery {
     q: String,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
-    let cluster_status = visit.app.services().cluster().status();
-    let mut cluster = cluster_status.map(cluster);
+pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>) -> Response {
+    let cluster_status = request.app.services().cluster().status();
+    let mut cluster = cluster_status.map(cluster_page);
     if let Some(cluster) = &mut cluster {
-        cluster.sought = seek(&visit.app, search.q.trim()).await;
+        cluster.sought = find_owners(&request.app, search.q.trim()).await;
     }
-    visit.respond(ClusterPage::render(cluster.as_ref(), &visit.frame))
+    request.respond(ClusterPage::render(cluster.as_ref(), &request.frame))
 }
 
-fn cluster(cluster_status: ClusterStatus) -> ClusterPage {
+fn cluster_page(cluster_status: ClusterStatus) -> ClusterPage {
     ClusterPage {
-        faults: faults(&cluster_status),
-        remarks: remarks(&cluster_status),
+        faults: list_faults(&cluster_status),
+        remarks: list_remarks(&cluster_status),
         name: cluster_status.cluster,
-        members: cluster_status.peers.into_iter().map(member).collect(),
+        members: cluster_status.peers.into_iter().map(member_row).collect(),
         missing: cluster_status
             .missing
             .iter()
@@ -50,18 +50,19 @@ fn cluster(cluster_status: ClusterStatus) -> ClusterPage {
 
 /// Finds the owners for a query. It is searched as both a trace ID and a tenant, because a tenant
 /// can look like a trace ID.
-async fn seek(app: &App, query: &str) -> OwnerQuery {
+async fn find_owners(app: &App, query: &str) -> OwnerQuery {
     let mut sought = OwnerQuery {
         query: query.to_owned(),
-        trace: trace_id(query).and_then(|id| owned(app, &id)),
+        trace: trace_id(query).and_then(|id| trace_owner(app, &id)),
         ..OwnerQuery::default()
     };
     if query.is_empty() {
         return sought;
     }
-    let question = PeerQuery::Tenant(query.to_owned());
+
+    let peer_query = PeerQuery::Tenant(query.to_owned());
     let PeerResponses { given, silent } =
-        peer_queries::query_all::<TenantCounts>(app, &question).await;
+        peer_queries::query_all::<TenantCounts>(app, &peer_query).await;
     let holders = given.into_iter();
     let holders = holders.filter(|(_, holding)| *holding != TenantCounts::default());
     sought.holders = holders
@@ -77,7 +78,7 @@ async fn seek(app: &App, query: &str) -> OwnerQuery {
 }
 
 /// Returns the owner of a trace, or `None` without a cluster.
-pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
+pub(super) fn trace_owner(app: &App, id: &TraceId) -> Option<TraceOwner> {
     let ownership = app.services().cluster().ownership(RingKey::of(id))?;
     Some(TraceOwner {
         now: ownership.now,
@@ -86,8 +87,8 @@ pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
 }
 
 /// Problems that need an operator's attention.
-fn faults(cluster_status: &ClusterStatus) -> Vec<String> {
-    let told = [
+fn list_faults(cluster_status: &ClusterStatus) -> Vec<String> {
+    let conditions = [
         (
             cluster_status.superseded,
             "Another process started with this node's name and took over its data ownership.",
@@ -106,21 +107,24 @@ fn faults(cluster_status: &ClusterStatus) -> Vec<String> {
             "The cluster exceeds the maximum number of members; some are assigned no work.",
         ),
     ];
-    let told = told.into_iter().filter(|(is_so, _)| *is_so);
-    let told = told.map(|(_, fault)| fault.to_owned());
+    let conditions = conditions.into_iter().filter(|(applies, _)| *applies);
+    let conditions = conditions.map(|(_, fault)| fault.to_owned());
+
     let conflicts = cluster_status.conflicts.iter();
     let conflicts = conflicts.map(|name| format!("Several live members are named {name}."));
     let gossip = cluster_status.gossip_fault.iter();
     let gossip =
         gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
-    told.chain(conflicts)
+
+    conditions
+        .chain(conflicts)
         .chain(gossip)
         .chain(cluster_status.member_problems.clone())
         .collect()
 }
 
 /// Conditions that are normal during a rollout, or if nodes differ on purpose.
-fn remarks(cluster_status: &ClusterStatus) -> Vec<String> {
+fn list_remarks(cluster_status: &ClusterStatus) -> Vec<String> {
     match cluster_status.configurations.len() {
         0 | 1 => Vec::new(),
         many => vec![format!(
@@ -129,7 +133,7 @@ fn remarks(cluster_status: &ClusterStatus) -> Vec<String> {
     }
 }
 
-fn member(peer: PeerStatus) -> MemberRow {
+fn member_row(peer: PeerStatus) -> MemberRow {
     MemberRow {
         name: peer.name,
         address: peer.addr,

@@ -7,15 +7,16 @@ use ui::{
     QueueRow, SignalFlow, TimeSeries,
 };
 
-use super::overview::add;
+use super::overview::add_reasons;
 
 /// Returns the overview of all `nodes`, as the member `own` shows it.
-pub(super) fn sum(
+pub(super) fn sum_nodes(
     nodes: BTreeMap<String, OverviewPage>,
     own: &str,
     selection: PageSelection,
 ) -> OverviewPage {
-    let (mut total, has_several) = (OverviewPage::default(), nodes.len() > 1);
+    let mut total = OverviewPage::default();
+    let has_several = nodes.len() > 1;
     for (name, mut node) in nodes {
         if has_several {
             for problem in node
@@ -36,6 +37,7 @@ pub(super) fn sum(
         }
         add_node(&mut total, node);
     }
+
     total
         .pipeline_problems
         .extend(selection.unreachable.iter().map(|name| HealthProblem {
@@ -62,9 +64,10 @@ fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     total.components += node.components;
     total.dead_letters += node.dead_letters;
     total.interval = node.interval;
-    let room = &mut total.room;
-    room.owed += node.room.owed;
-    room.free = room
+
+    let capacity = &mut total.room;
+    capacity.owed += node.room.owed;
+    capacity.free = capacity
         .free
         .into_iter()
         .chain(node.room.free)
@@ -73,17 +76,19 @@ fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     if node
         .room
         .lasts
-        .is_some_and(|lasts| room.lasts.is_none_or(|shortest| lasts < shortest))
+        .is_some_and(|lasts| capacity.lasts.is_none_or(|shortest| lasts < shortest))
     {
-        room.lasts = node.room.lasts;
-        room.limit = node.room.limit;
+        capacity.lasts = node.room.lasts;
+        capacity.limit = node.room.limit;
     }
+
     for flow in node.flows {
         match total.flows.iter_mut().find(|sum| sum.signal == flow.signal) {
             Some(sum) => add_flow(sum, flow),
             None => total.flows.push(flow),
         }
     }
+
     for account in node.accounts {
         let mut sums = total.accounts.iter_mut();
         match sums
@@ -116,8 +121,8 @@ fn add_account(sum: &mut DestinationAccount, account: DestinationAccount) {
     sum.accepted += account.accepted;
     sum.delivered += account.delivered;
     sum.queued += account.queued;
-    add(&mut sum.dropped, &account.dropped.into_iter().collect());
-    add(
+    add_reasons(&mut sum.dropped, &account.dropped.into_iter().collect());
+    add_reasons(
         &mut sum.dead_lettered,
         &account.dead_lettered.into_iter().collect(),
     );
@@ -128,7 +133,8 @@ fn add_account(sum: &mut DestinationAccount, account: DestinationAccount) {
 pub(super) fn sum_pipelines(
     members: BTreeMap<String, Option<Vec<PipelineNode>>>,
 ) -> Option<Vec<PipelineNode>> {
-    let (has_several, exists) = (members.len() > 1, members.values().any(Option::is_some));
+    let has_several = members.len() > 1;
+    let exists = members.values().any(Option::is_some);
     let mut totals: Vec<PipelineNode> = Vec::new();
     let mut indexes = BTreeMap::new();
     for (name, components) in members {
@@ -274,7 +280,7 @@ mod tests {
             unreachable: vec!["c".into()],
             ..PageSelection::default()
         };
-        let total = sum(nodes.into(), "a", selection);
+        let total = sum_nodes(nodes.into(), "a", selection);
         assert_eq!(total.flows[0].received.0, [1.0, 12.0]);
         assert_eq!(
             (total.accounts[0].accepted, total.accounts[0].lost()),

@@ -53,21 +53,22 @@ pub(in crate::admin) struct NodeCost {
 }
 
 pub(super) async fn page(
-    visit: PageRequest,
+    request: PageRequest,
     Query(mut selection): Query<PageSelection>,
 ) -> Response {
     let query = PeerQuery::Cost {
         seconds: selection.range.unwrap_or(u64::MAX),
         order: selection.sort,
     };
-    let nodes = query_selected(&visit.app, &query, &mut selection).await;
-    visit.respond(merge(nodes.into_values().collect(), selection).render(&visit.frame))
+    let nodes = query_selected(&request.app, &query, &mut selection).await;
+    request.respond(merge_costs(nodes.into_values().collect(), selection).render(&request.frame))
 }
 
 /// Returns this node's rows for the last `seconds`.
 pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> NodeCost {
     let totals = app.usage().totals_within(Duration::from_secs(seconds));
-    let (mut tables, mut bytes) = (Tables::new(), 0.0);
+    let mut tables = Tables::new();
+    let mut bytes = 0.0;
     for (key, sum) in totals
         .sums
         .iter()
@@ -81,7 +82,7 @@ pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> 
                     signal: "all".to_owned(),
                     rule: None,
                 };
-                add(&mut tables, TableKind::ServiceTotals, total, sum);
+                add_row(&mut tables, TableKind::ServiceTotals, total, sum);
                 TableKind::Services
             }
             UsageDimension::Metric => TableKind::Metrics,
@@ -91,14 +92,15 @@ pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> 
                 TableKind::Tenants
             }
         };
-        add(&mut tables, kind, row, sum);
+        add_row(&mut tables, kind, row, sum);
     }
+
     let lengths = tables
         .iter()
         .map(|(kind, rows)| (*kind, rows.len()))
         .collect();
     let rows = tables.into_iter().flat_map(|(kind, rows)| {
-        sorted(rows, order)
+        sort_rows(rows, order)
             .take(REPORTED)
             .map(move |(key, sum)| (kind, key, sum))
     });
@@ -123,7 +125,7 @@ fn row_key(key: &UsageKey) -> RowKey {
     }
 }
 
-fn add(tables: &mut Tables, kind: TableKind, key: RowKey, sum: &GroupTotals) {
+fn add_row(tables: &mut Tables, kind: TableKind, key: RowKey, sum: &GroupTotals) {
     tables
         .entry(kind)
         .or_default()
@@ -132,7 +134,7 @@ fn add(tables: &mut Tables, kind: TableKind, key: RowKey, sum: &GroupTotals) {
         .add(sum, 1.0);
 }
 
-fn sorted(
+fn sort_rows(
     rows: BTreeMap<RowKey, GroupTotals>,
     order: CostOrder,
 ) -> impl Iterator<Item = (RowKey, GroupTotals)> {
@@ -148,11 +150,12 @@ fn sorted(
     rows.into_iter()
 }
 
-fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
+fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
     let mut tables = Tables::new();
     for (kind, key, sum) in nodes.iter_mut().flat_map(|node| node.rows.drain(..)) {
-        add(&mut tables, kind, key, &sum);
+        add_row(&mut tables, kind, key, &sum);
     }
+
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
     let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
     let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
@@ -171,15 +174,16 @@ fn merge(mut nodes: Vec<NodeCost>, selection: PageSelection) -> CostPage {
             title: title.to_owned(),
             count_heading: count_heading.to_owned(),
             more: lengths.fold(rows.len(), usize::max).saturating_sub(SHOWN),
-            spenders: sorted(rows, selection.sort)
+            spenders: sort_rows(rows, selection.sort)
                 .take(SHOWN)
                 .map(|(key, sum)| CostEntry {
                     aggregation: propose_aggregation(&savings, kind, &key),
-                    ..entry(key, &sum, bytes)
+                    ..cost_entry(key, &sum, bytes)
                 })
                 .collect(),
         }
     });
+
     CostPage {
         lasted: nodes
             .iter()
@@ -208,7 +212,7 @@ fn propose_aggregation(
     })
 }
 
-fn entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
+fn cost_entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
     let (component, rule) = key.rule.unzip();
     CostEntry {
         name: key.name,
@@ -247,7 +251,7 @@ mod tests {
             (CostOrder::Size, ("shop", 0.4)),
             (CostOrder::Items, ("a", 0.3)),
         ] {
-            let page = merge(
+            let page = merge_costs(
                 vec![node("a"), node("b")],
                 PageSelection {
                     sort,

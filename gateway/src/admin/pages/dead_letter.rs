@@ -10,7 +10,7 @@ use axum::{
 use protos::prometheus::Written;
 use serde::Deserialize;
 
-use super::{PageRequest, owner};
+use super::{PageRequest, component_id};
 use crate::{
     admin::{auth::refuse_payloads, redact},
     app::App,
@@ -32,11 +32,11 @@ pub(super) struct LetterQuery {
     id: String,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -> Response {
-    if let Some(refusal) = refuse_payloads(&visit.app, &visit.headers) {
+pub(super) async fn page(request: PageRequest, Query(query): Query<LetterQuery>) -> Response {
+    if let Some(refusal) = refuse_payloads(&request.app, &request.headers) {
         return refusal;
     }
-    let store = DeadLetters::new(visit.app.services().wal().clone());
+    let store = DeadLetters::new(request.app.services().wal().clone());
     let found = match find_letter(&store, &query).await {
         Ok(found) => found,
         Err(error) => {
@@ -44,20 +44,20 @@ pub(super) async fn page(visit: PageRequest, Query(query): Query<LetterQuery>) -
         }
     };
     let Some(letter) = &found else {
-        return visit.missing("This dead letter was replayed or deleted.");
+        return request.missing("This dead letter was replayed or deleted.");
     };
-    let text = match describe(&query.component, letter) {
+    let text = match describe_items(&query.component, letter) {
         Some(text) if letter.items > SHOWN => {
             format!("{text}\nShowing {SHOWN} of {} items.", letter.items)
         }
         Some(text) => text,
         None => NOT_DECODED.to_owned(),
     };
-    visit.respond(
-        visit
-            .frame
-            .dead_letter(&query.component, &redact::text(&letter.words), &text),
-    )
+    request.respond(request.frame.dead_letter(
+        &query.component,
+        &redact::text(&letter.words),
+        &text,
+    ))
 }
 
 /// Searches the newest letters first. The Queues page links to those, and reading all can take long.
@@ -84,9 +84,12 @@ async fn find_letter(
 }
 
 /// Formats the first items. A letter is in the wire format of its destination's family.
-fn describe(destination: &str, letter: &DeadLetter) -> Option<String> {
+fn describe_items(destination: &str, letter: &DeadLetter) -> Option<String> {
     let body = letter.plain().ok()?;
-    let (family, _) = owner(destination).rsplit('/').next()?.split_once('.')?;
+    let (family, _) = component_id(destination)
+        .rsplit('/')
+        .next()?
+        .split_once('.')?;
     let payload = match family {
         "loki" => return Some(log_lines(&body)),
         "otelcol" if letter.key.signal == Signal::Profiles => {

@@ -31,64 +31,64 @@ pub(super) struct SearchQuery {
     q: String,
 }
 
-pub(super) async fn choice(visit: PageRequest) -> Response {
-    let views = visit.app.components().await;
-    draw(&visit, &views, None, String::new()).await
+pub(super) async fn selection_page(request: PageRequest) -> Response {
+    let views = request.app.components().await;
+    render_page(&request, &views, None, String::new()).await
 }
 
 pub(super) async fn page(
-    visit: PageRequest,
+    request: PageRequest,
     Path(id): Path<String>,
     Query(search): Query<SearchQuery>,
 ) -> Response {
-    let views = visit.app.components().await;
+    let views = request.app.components().await;
     match views.iter().find(|view| *view.id == *id) {
-        Some(view) => draw(&visit, &views, Some(view), search.q).await,
-        None => visit.missing("No component has this ID."),
+        Some(view) => render_page(&request, &views, Some(view), search.q).await,
+        None => request.missing("No component has this ID."),
     }
 }
 
-async fn draw(
-    visit: &PageRequest,
+async fn render_page(
+    request: &PageRequest,
     views: &[NodeView],
     watched: Option<&NodeView>,
     search: String,
 ) -> Response {
     let targets = match watched {
-        Some(view) => targets(&visit.app, view).await,
+        Some(view) => current_targets(&request.app, view).await,
         None => None,
     };
-    let ids = |is_meant: &dyn Fn(&NodeView) -> bool| {
-        let meant = views.iter().filter(|view| is_meant(view));
+    let ids = |is_selected: &dyn Fn(&NodeView) -> bool| {
+        let meant = views.iter().filter(|view| is_selected(view));
         meant.map(|view| view.id.to_string()).collect()
     };
     let live = LivePage {
-        is_allowed: visit.app.services().live_debugging().is_allowed(),
+        is_allowed: request.app.services().live_debugging().is_allowed(),
         component: watched.map(|view| view.id.to_string()).unwrap_or_default(),
         module: watched
             .map(|view| view.module_id().to_owned())
             .unwrap_or_default(),
         components: ids(&|view| view.can_be_watched),
-        discoveries: ids(&|view| export(&view.name).is_some()),
+        discoveries: ids(&|view| targets_export(&view.name).is_some()),
         targets,
         search,
     };
-    visit.respond(live.render(&visit.frame))
+    request.respond(live.render(&request.frame))
 }
 
 /// Returns the name of the export in which this type of component has its targets.
-fn export(name: &str) -> Option<&'static str> {
+fn targets_export(name: &str) -> Option<&'static str> {
     let exports = (App::definition(name)?.exports)();
-    let is_there = |name: &&str| {
+    let is_exported = |name: &&str| {
         let field = exports.field(name);
         field.is_some_and(|field| field.type_name == TARGETS_TYPE)
     };
-    TARGETS.into_iter().find(is_there)
+    TARGETS.into_iter().find(is_exported)
 }
 
 /// Returns a component's current targets, if it exports any.
-async fn targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>>> {
-    let export = export(&view.name)?;
+async fn current_targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>>> {
+    let export = targets_export(&view.name)?;
     let mut exports = app.graph_of(&view.id).detail(&view.id).await?.exports;
     redact::json(&mut exports);
     let offered = exports.as_array()?.iter();
@@ -116,17 +116,17 @@ pub(super) struct WatchParameters {
 
 /// Streams batches as HTML fragments, one JSON string per line.
 pub(super) async fn watch(
-    visit: PageRequest,
+    request: PageRequest,
     Path(id): Path<String>,
-    Query(wanted): Query<WatchParameters>,
+    Query(parameters): Query<WatchParameters>,
 ) -> Response {
-    let Some(share) = live::share(wanted.share.as_deref()) else {
+    let Some(share) = live::parse_sample_ratio(parameters.share.as_deref()) else {
         let reason = "the share parameter must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     let text = |passed: &crate::batch::Batch| {
-        let item = batch::decode(passed, SystemTime::now()).render();
+        let item = batch::batch_view(passed, SystemTime::now()).render();
         format!("{}\n", Json::from(item))
     };
-    live::stream_component(visit.app.clone(), id, share, text).await
+    live::stream_component(request.app.clone(), id, share, text).await
 }

@@ -14,26 +14,27 @@ use crate::{
 
 /// Shows a queue with the forms that change it.
 pub(super) async fn page(
-    visit: PageRequest,
+    request: PageRequest,
     Query(query): Query<QueueQuery>,
 ) -> Result<Response, QueueApiError> {
-    let page = forms(&visit, &query)?;
-    Ok(visit.respond(page.render(&visit.frame)))
+    let page = build_forms(&request, &query)?;
+    Ok(request.respond(page.render(&request.frame)))
 }
 
 /// Shows the data that an operation would affect. It never applies the operation.
 pub(super) async fn plan(
-    visit: PageRequest,
+    request: PageRequest,
     Path(operation): Path<String>,
     Query(mut query): Query<QueueQuery>,
     RawQuery(raw): RawQuery,
 ) -> Result<Response, QueueApiError> {
     query.confirm = false;
-    let mut page = forms(&visit, &query)?;
-    match query.run(&visit.app, &operation).await {
+    let mut page = build_forms(&request, &query)?;
+    match query.run(&request.app, &operation).await {
         Ok(affected) => {
-            (page.items, page.bytes) = totals(&affected);
-            let (to, query) = (query.to, raw.unwrap_or_default());
+            (page.items, page.bytes) = sum_queues(&affected);
+            let to = query.to;
+            let query = raw.unwrap_or_default();
             page.plan = Some(PlannedChange {
                 operation,
                 to,
@@ -42,22 +43,25 @@ pub(super) async fn plan(
         }
         Err(error) => page.error = Some(error.1),
     }
-    Ok(visit.respond(page.render(&visit.frame)))
+    Ok(request.respond(page.render(&request.frame)))
 }
 
 /// Applies an operation and returns to the list of queues.
 pub(super) async fn apply(
-    visit: PageRequest,
+    request: PageRequest,
     Path(operation): Path<String>,
     Query(query): Query<QueueQuery>,
 ) -> Result<Redirect, QueueApiError> {
-    query.run(&visit.app, &operation).await?;
-    Ok(Redirect::to(&format!("{}/queues", visit.frame.prefix)))
+    query.run(&request.app, &operation).await?;
+    Ok(Redirect::to(&format!("{}/queues", request.frame.prefix)))
 }
 
-fn forms(visit: &PageRequest, query: &QueueQuery) -> Result<ManageQueuePage, QueueApiError> {
-    let services = visit.app.services();
-    let (items, bytes) = totals(&QueueAdmin::new(services).list(&query.selector()?));
+fn build_forms(
+    request: &PageRequest,
+    query: &QueueQuery,
+) -> Result<ManageQueuePage, QueueApiError> {
+    let services = request.app.services();
+    let (items, bytes) = sum_queues(&QueueAdmin::new(services).list(&query.selector()?));
     let destination = query.component.clone().unwrap_or_default();
     let running = services.queues().destinations().into_iter();
     let targets = running
@@ -73,7 +77,7 @@ fn forms(visit: &PageRequest, query: &QueueQuery) -> Result<ManageQueuePage, Que
     })
 }
 
-fn totals(queues: &[QueueContents]) -> (u64, u64) {
+fn sum_queues(queues: &[QueueContents]) -> (u64, u64) {
     let stats = queues.iter().map(|queue| &queue.stats);
     stats.fold((0, 0), |(items, bytes), stats| {
         (items + stats.items, bytes + stats.bytes)

@@ -13,7 +13,7 @@ use ui::{
     RelabelStep, ScrapedTarget,
 };
 
-use super::{PageRequest, missing_data, state, trace, value::statements};
+use super::{PageRequest, display_state, missing_data, trace, value::display_statements};
 use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
@@ -34,80 +34,86 @@ pub(super) struct SearchQuery {
     q: String,
 }
 
-pub(super) async fn page(visit: PageRequest, Query(search): Query<SearchQuery>) -> Response {
-    let terms = missing_data::terms(&search.q);
-    let mut words = SearchTerms::new(&terms);
+pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>) -> Response {
+    let query = missing_data::search_terms(&search.q);
+    let mut terms = SearchTerms::new(&query);
     let mut page = MissingDataPage {
         query: search.q,
         ..MissingDataPage::default()
     };
+
     if let Some(id) = trace_id(page.query.trim()) {
-        page.trace = Some(trace::find(&visit.app, &id).await);
-    } else if !words.texts.is_empty() {
-        let mut nodes = visit.app.engine().values("targets").await;
-        nodes.extend(visit.app.remote().values("targets").await);
+        page.trace = Some(trace::find_trace(&request.app, &id).await);
+    } else if !terms.texts.is_empty() {
+        let mut nodes = request.app.engine().values("targets").await;
+        nodes.extend(request.app.remote().values("targets").await);
         page.looked = nodes.len();
-        words.are_whole = nodes.iter().any(|node| has(node, &words));
+        terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
         for node in &nodes {
             match node.name.as_str() {
-                RELABEL => page.relabelled.extend(relabelled(node, &words)),
-                _ if node.argument.is_some() => page.asked.extend(asked(node, &words)),
-                _ => page.found.extend(found(node, &words)),
+                RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
+                _ if node.argument.is_some() => page.scraped.extend(scraped_targets(node, &terms)),
+                _ => page.found.extend(discovered_targets(node, &terms)),
             }
         }
-        page.recent = missing_data::recent(&visit.app, |label, name| {
-            words.are_in([(label, name)].into_iter())
+
+        page.recent = missing_data::find_recent(&request.app, |label, name| {
+            terms.are_in([(label, name)].into_iter())
         });
         if page.recent.is_empty() {
-            page.recent = missing_data::recent_labels(&visit.app, &terms);
+            page.recent = missing_data::recent_labels(&request.app, &query);
         }
-        page.unmatched = unmatched_patterns(&visit.app, &nodes, &words).await;
+        page.unmatched = unmatched_patterns(&request.app, &nodes, &terms).await;
+
         // Problems come first.
-        page.asked
-            .sort_by_key(|asked| std::cmp::Reverse(asked.state));
-        page.relabelled.sort_by_key(|way| way.output.is_some());
+        page.scraped
+            .sort_by_key(|target| std::cmp::Reverse(target.state));
+        page.relabelled
+            .sort_by_key(|explanation| explanation.output.is_some());
         page.is_cut = [
             page.found.len(),
             page.relabelled.len(),
-            page.asked.len(),
+            page.scraped.len(),
             page.recent.len(),
         ]
         .iter()
-        .any(|found| *found > SHOWN_MAX);
+        .any(|count| *count > SHOWN_MAX);
         page.found.truncate(SHOWN_MAX);
         page.relabelled.truncate(SHOWN_MAX);
-        page.asked.truncate(SHOWN_MAX);
+        page.scraped.truncate(SHOWN_MAX);
         page.recent.truncate(SHOWN_MAX);
-        explain(&visit.app, &mut page.relabelled).await;
+        attach_rule_text(&request.app, &mut page.relabelled).await;
+
         let is_exact = |data: &RecentData| {
-            terms
+            query
                 .split_whitespace()
                 .any(|term| term.rsplit('=').next() == Some(&data.label.1))
         };
         let has_targets =
-            !(page.found.is_empty() && page.relabelled.is_empty() && page.asked.is_empty());
+            !(page.found.is_empty() && page.relabelled.is_empty() && page.scraped.is_empty());
         if !has_targets && !page.recent.iter().any(is_exact) {
-            page.relabelled = missing_data::dropped(&visit.app, &terms).await;
-            page.losses = missing_data::losses(&visit.app);
+            page.relabelled = missing_data::explain_drops(&request.app, &query).await;
+            page.losses = missing_data::count_losses(&request.app);
         }
     }
-    visit.respond(page.render(&visit.frame))
+
+    request.respond(page.render(&request.frame))
 }
 
 /// Returns a file pattern and its component, if the terms match only patterns without files.
 async fn unmatched_patterns(
     app: &App,
     nodes: &[ComponentValues],
-    words: &SearchTerms,
+    terms: &SearchTerms,
 ) -> Option<(String, String)> {
     let mut matchers = app.engine().values("path_targets").await;
     matchers.extend(app.remote().values("path_targets").await);
     let mut patterns = Vec::new();
     for node in matchers.iter().chain(nodes) {
-        for target in targets(node.argument.as_ref()) {
+        for target in decode_targets(node.argument.as_ref()) {
             if let Some(path) = target
                 .get("__path__")
-                .filter(|_| words.are_in(target.iter()))
+                .filter(|_| terms.are_in(target.iter()))
             {
                 patterns.push((path.to_owned(), node.id.to_string()));
             }
@@ -149,8 +155,8 @@ impl SearchTerms {
                 label.contains(word)
             }
         };
-        let is_there = |word: &String| labels.iter().any(|label| is_in(label, word));
-        self.texts.iter().all(is_there)
+        let is_present = |word: &String| labels.iter().any(|label| is_in(label, word));
+        self.texts.iter().all(is_present)
     }
 }
 
@@ -163,9 +169,9 @@ fn contains_whole(text: &str, word: &str) -> bool {
 }
 
 /// Whether a component has a target that matches the terms as whole words.
-fn has(node: &ComponentValues, words: &SearchTerms) -> bool {
-    let words = SearchTerms {
-        texts: words.texts.clone(),
+fn has_matching_target(node: &ComponentValues, terms: &SearchTerms) -> bool {
+    let terms = SearchTerms {
+        texts: terms.texts.clone(),
         are_whole: true,
     };
     let exports = node.exports.as_object();
@@ -174,80 +180,81 @@ fn has(node: &ComponentValues, words: &SearchTerms) -> bool {
         .flat_map(|exports| [exports.get("targets"), exports.get("output")]);
     exported
         .chain([node.argument.as_ref()])
-        .flat_map(targets)
-        .any(|target| words.are_in(target.iter()))
+        .flat_map(decode_targets)
+        .any(|target| terms.are_in(target.iter()))
 }
 
-fn labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
+fn redacted_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
     let shown = |(name, value): (&str, &str)| (name.to_owned(), redact::text(value).into_owned());
     labels.map(shown).collect()
 }
 
-fn targets(value: Option<&Value>) -> Vec<Target> {
+fn decode_targets(value: Option<&Value>) -> Vec<Target> {
     value
         .and_then(|value| Vec::from_value(value).ok())
         .unwrap_or_default()
 }
 
 /// Returns the matching targets that a component exports.
-fn found(node: &ComponentValues, words: &SearchTerms) -> Vec<DiscoveredTarget> {
+fn discovered_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<DiscoveredTarget> {
     let exports = node.exports.as_object();
-    let targets = targets(exports.as_ref().and_then(|exports| exports.get("targets")));
-    let meant = targets.iter().filter(|target| words.are_in(target.iter()));
+    let targets = decode_targets(exports.as_ref().and_then(|exports| exports.get("targets")));
+    let meant = targets.iter().filter(|target| terms.are_in(target.iter()));
     let found = meant.map(|target| DiscoveredTarget {
         component: node.id.to_string(),
-        labels: labels(target.iter()),
+        labels: redacted_labels(target.iter()),
     });
     found.collect()
 }
 
 /// Returns the matching targets with the effect of each relabeling rule.
-fn relabelled(node: &ComponentValues, words: &SearchTerms) -> Vec<RelabelExplanation> {
+fn relabelled_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<RelabelExplanation> {
     let exports = node.exports.as_object();
     let rules = exports.as_ref().and_then(|exports| exports.get("rules"));
     let rules = rules
         .and_then(|rules| RelabelRules::from_value(rules).ok())
         .unwrap_or_default();
     let mut scratch = RelabelScratch::default();
-    let ways = targets(node.argument.as_ref())
+    let explanations = decode_targets(node.argument.as_ref())
         .into_iter()
         .filter_map(|target| {
-            let (steps, output) = walk(&rules, &target, &mut scratch);
+            let (steps, output) = trace_rules(&rules, &target, &mut scratch);
             let goes_out = output
                 .as_ref()
-                .is_some_and(|output| words.are_in(output.iter()));
-            (goes_out || words.are_in(target.iter())).then(|| RelabelExplanation {
+                .is_some_and(|output| terms.are_in(output.iter()));
+            (goes_out || terms.are_in(target.iter())).then(|| RelabelExplanation {
                 component: node.id.to_string(),
-                labels: labels(target.iter()),
+                labels: redacted_labels(target.iter()),
                 steps,
-                output: output.map(|output| labels(output.iter())),
+                output: output.map(|output| redacted_labels(output.iter())),
             })
         });
-    ways.collect()
+    explanations.collect()
 }
 
 /// Applies the rules one at a time. Returns the steps that had an effect, and the result.
-fn walk(
+fn trace_rules(
     rules: &RelabelRules,
     target: &Target,
     scratch: &mut RelabelScratch,
 ) -> (Vec<RelabelStep>, Option<Target>) {
     let mut set = LabelSet::new();
     target.fill(&mut set);
-    let (mut steps, mut before) = (Vec::new(), target.clone());
+    let mut steps = Vec::new();
+    let mut before = target.clone();
     for (index, rule) in rules.iter().enumerate() {
-        let is_kept = rule.apply(&mut set, scratch);
+        let is_retained = rule.apply(&mut set, scratch);
         let after = Target::from_set(&set);
-        let changed = changes(&before, &after);
-        if !is_kept || !changed.is_empty() {
+        let changed = label_changes(&before, &after);
+        if !is_retained || !changed.is_empty() {
             steps.push(RelabelStep {
                 number: index + 1,
                 rule: Vec::new(),
                 changed,
-                dropped: !is_kept,
+                dropped: !is_retained,
             });
         }
-        if !is_kept {
+        if !is_retained {
             return (steps, None);
         }
         before = after;
@@ -256,7 +263,7 @@ fn walk(
 }
 
 /// Returns the labels that were added, changed or removed.
-fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
+fn label_changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
     let written = after
         .iter()
         .filter(|(name, value)| before.get(name) != Some(*value));
@@ -269,25 +276,25 @@ fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
 }
 
 /// Adds the text of its rule to each step.
-async fn explain(app: &App, ways: &mut [RelabelExplanation]) {
+async fn attach_rule_text(app: &App, explanations: &mut [RelabelExplanation]) {
     let mut known: BTreeMap<String, Vec<ui::DisplayStatement>> = BTreeMap::new();
-    for way in ways {
-        if !known.contains_key(&way.component) {
-            let mut detail = app.engine().detail(&way.component).await;
+    for explanation in explanations {
+        if !known.contains_key(&explanation.component) {
+            let mut detail = app.engine().detail(&explanation.component).await;
             if detail.is_none() {
-                detail = app.remote().detail(&way.component).await;
+                detail = app.remote().detail(&explanation.component).await;
             }
             let body = detail
-                .map(|detail| statements(detail.arguments))
+                .map(|detail| display_statements(detail.arguments))
                 .unwrap_or_default();
             let is_rule = |statement: &ui::DisplayStatement| matches!(statement, ui::DisplayStatement::Block { name, .. } if name == "rule");
             known.insert(
-                way.component.clone(),
+                explanation.component.clone(),
                 body.into_iter().filter(is_rule).collect(),
             );
         }
-        let rules = &known[&way.component];
-        for step in &mut way.steps {
+        let rules = &known[&explanation.component];
+        for step in &mut explanation.steps {
             step.rule.extend(rules.get(step.number - 1).cloned());
         }
     }
@@ -295,62 +302,68 @@ async fn explain(app: &App, ways: &mut [RelabelExplanation]) {
 
 /// Returns the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
-fn asked(node: &ComponentValues, words: &SearchTerms) -> Vec<ScrapedTarget> {
-    let shown = node.info.iter().filter(|(name, _)| *name == "target");
-    let shown: Vec<ScrapedTarget> = shown
-        .filter_map(|(_, info)| scraped(node, info, words))
+fn scraped_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<ScrapedTarget> {
+    let reported = node.info.iter().filter(|(name, _)| *name == "target");
+    let reported: Vec<ScrapedTarget> = reported
+        .filter_map(|(_, info)| scraped_target(node, info, terms))
         .collect();
-    if !shown.is_empty() {
-        return shown;
+    if !reported.is_empty() {
+        return reported;
     }
+
     let is_scrape = node.name.ends_with(".scrape");
-    let meant = targets(node.argument.as_ref())
+    let matching = decode_targets(node.argument.as_ref())
         .into_iter()
-        .filter(|target| words.are_in(target.iter()));
-    let asked = meant.map(|target| ScrapedTarget {
+        .filter(|target| terms.are_in(target.iter()));
+    let unreported = matching.map(|target| ScrapedTarget {
         component: node.id.to_string(),
         address: ["__address__", "__path__"]
             .into_iter()
             .find_map(|name| target.get(name))
             .unwrap_or_default()
             .to_owned(),
-        labels: labels(target.iter()),
+        labels: redacted_labels(target.iter()),
         state: if is_scrape {
             DisplayState::Unknown
         } else {
-            state(node.health.state)
+            display_state(node.health.state)
         },
         last: String::new(),
         error: if is_scrape {
             "skipped; the component's page shows the reason".to_owned()
-        } else if state(node.health.state) == DisplayState::Good {
+        } else if display_state(node.health.state) == DisplayState::Good {
             String::new()
         } else {
             redact::text(&node.health.message).into_owned()
         },
         node: String::new(),
     });
-    asked.collect()
+    unreported.collect()
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
-fn scraped(node: &ComponentValues, info: &Object, words: &SearchTerms) -> Option<ScrapedTarget> {
+fn scraped_target(
+    node: &ComponentValues,
+    info: &Object,
+    terms: &SearchTerms,
+) -> Option<ScrapedTarget> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
     };
-    let of_target = info
+    let labels = info
         .get("labels")
         .and_then(Value::as_object)
         .unwrap_or_default();
-    let of_target = BTreeMap::<String, String>::from_value(&Value::Object(of_target)).ok()?;
-    let of_target = || {
-        of_target
+    let labels = BTreeMap::<String, String>::from_value(&Value::Object(labels)).ok()?;
+    let labels = || {
+        labels
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
     };
+
     let address = text("url");
-    if !words.are_in(of_target().chain([("url", address.as_str())])) {
+    if !terms.are_in(labels().chain([("url", address.as_str())])) {
         return None;
     }
     let state = match text("health").as_str() {
@@ -361,7 +374,7 @@ fn scraped(node: &ComponentValues, info: &Object, words: &SearchTerms) -> Option
     Some(ScrapedTarget {
         component: node.id.to_string(),
         address: redact::text(&address).into_owned(),
-        labels: labels(of_target()),
+        labels: redacted_labels(labels()),
         state,
         last: match state {
             DisplayState::Unknown => String::new(),
@@ -401,14 +414,16 @@ mod tests {
         ]);
         let walk = |app: &str| {
             let target = Target::new([("app", app)]);
-            walk(&rules, &target, &mut RelabelScratch::default())
+            trace_rules(&rules, &target, &mut RelabelScratch::default())
         };
+
         let (steps, output) = walk("shop");
         assert_eq!(output, Some(Target::new([("service", "shop")])));
         let numbers: Vec<usize> = steps.iter().map(|step| step.number).collect();
         assert_eq!(numbers, [2, 3], "the others did nothing");
         assert_eq!(steps[0].changed, [("service".into(), Some("shop".into()))]);
         assert_eq!(steps[1].changed, [("app".into(), None)]);
+
         let (steps, output) = walk("bank");
         assert_eq!((output, steps.last().unwrap().number), (None, 4));
         let (steps, output) = walk("other");
@@ -426,10 +441,10 @@ mod tests {
             ("10.0.4.3", "10.0.4.30:9090", false),
             ("10.0.4.3", "110.0.4.3", false),
         ] {
-            let mut words = SearchTerms::new(query);
-            words.are_whole = true;
+            let mut terms = SearchTerms::new(query);
+            terms.are_whole = true;
             let target = Target::new([("pod", pod)]);
-            assert_eq!(words.are_in(target.iter()), is_found, "{query} {pod}");
+            assert_eq!(terms.are_in(target.iter()), is_found, "{query} {pod}");
         }
     }
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ui::{DisplayStatement, DisplayValue, RecentData, RelabelExplanation, RelabelStep};
 
-use super::value::statements;
+use super::value::display_statements;
 use crate::{admin::redact, app::App, relabel::search, usage::UsageDimension};
 
 /// Returns the services and metrics that reached a destination and whose `label=name` pair passes
 /// `matches`, largest first.
-pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<RecentData> {
+pub(super) fn find_recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<RecentData> {
     let totals = app.usage().totals();
     let found = totals.sums.iter().filter_map(|(key, sum)| {
         let label = match key.kind {
@@ -34,7 +34,7 @@ pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<Rec
 }
 
 /// Rewrites a selector such as `up{job="a"}` as search terms.
-pub(super) fn terms(query: &str) -> String {
+pub(super) fn search_terms(query: &str) -> String {
     if query.contains("=\"") {
         query.replace(['{', '}', ','], " ").replace('"', "")
     } else {
@@ -72,14 +72,17 @@ pub(super) fn recent_labels(app: &App, query: &str) -> Vec<RecentData> {
 }
 
 /// Returns the number of items that components dropped or refused, by component and reason.
-pub(super) fn losses(app: &App) -> BTreeMap<(String, String), u64> {
+pub(super) fn count_losses(app: &App) -> BTreeMap<(String, String), u64> {
     let mut losses = BTreeMap::new();
     for account in app.services().ledger().accounts() {
         for (outcome, reasons) in [("dropped", &account.dropped), ("refused", &account.refused)] {
             for (reason, items) in reasons.iter().filter(|(_, items)| **items > 0) {
-                let what = format!("{outcome} {} ({reason})", account.signal);
+                let description = format!("{outcome} {} ({reason})", account.signal);
                 *losses
-                    .entry((super::owner(&account.component).to_owned(), what))
+                    .entry((
+                        super::component_id(&account.component).to_owned(),
+                        description,
+                    ))
                     .or_default() += items;
             }
         }
@@ -89,7 +92,7 @@ pub(super) fn losses(app: &App) -> BTreeMap<(String, String), u64> {
 
 /// Returns the relabel components that would drop a series or stream with the labels in `query`.
 /// A term without `=` is a metric name.
-pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelExplanation> {
+pub(super) async fn explain_drops(app: &App, query: &str) -> Vec<RelabelExplanation> {
     let terms = query.split_whitespace();
     let labels: BTreeMap<&str, &str> = terms
         .map(|term| {
@@ -97,21 +100,23 @@ pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelExplanation> {
                 .unwrap_or((protos::prometheus::NAME, term))
         })
         .collect();
-    let mut found = Vec::new();
+
+    let mut explanations = Vec::new();
     for view in app.components().await {
         if !matches!(view.name.as_str(), "prometheus.relabel" | "loki.relabel") {
             continue;
         }
+
         let mut detail = app.engine().detail(&view.id).await;
         if detail.is_none() {
             detail = app.remote().detail(&view.id).await;
         }
-        let body = detail.map(|detail| statements(detail.arguments));
+        let body = detail.map(|detail| display_statements(detail.arguments));
         if let Some(step) = dropping_rule(&body.unwrap_or_default(), &labels) {
             let labels = labels
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            found.push(RelabelExplanation {
+            explanations.push(RelabelExplanation {
                 component: view.id.to_string(),
                 labels: labels.collect(),
                 steps: vec![step],
@@ -119,7 +124,7 @@ pub(super) async fn dropped(app: &App, query: &str) -> Vec<RelabelExplanation> {
             });
         }
     }
-    found
+    explanations
 }
 
 /// Finds the first rule that drops data with these labels, whatever its other labels are.
@@ -130,7 +135,7 @@ fn dropping_rule(body: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Op
         _ => None,
     });
     for (index, (rule, body)) in rules.enumerate() {
-        match text(body, "action").unwrap_or("replace") {
+        match string_attribute(body, "action").unwrap_or("replace") {
             action @ ("drop" | "keep") => {
                 if is_match(body, &known) == Some(action == "drop") {
                     return Some(RelabelStep {
@@ -146,7 +151,7 @@ fn dropping_rule(body: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Op
             "labeldrop" => known.retain(|name, _| matches_regex(body, name) == Some(false)),
             "dropequal" | "keepequal" => {}
             _ => {
-                known.remove(text(body, "target_label").unwrap_or_default());
+                known.remove(string_attribute(body, "target_label").unwrap_or_default());
             }
         }
     }
@@ -155,7 +160,7 @@ fn dropping_rule(body: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Op
 
 /// Whether a rule matches, or `None` if it reads a label that is not known.
 fn is_match(rule: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Option<bool> {
-    let DisplayValue::Array(sources) = attribute(rule, "source_labels")? else {
+    let DisplayValue::Array(sources) = find_attribute(rule, "source_labels")? else {
         return None;
     };
     let values = sources.iter().map(|source| match source {
@@ -163,23 +168,26 @@ fn is_match(rule: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Option<
         _ => None,
     });
     let values: Vec<&str> = values.collect::<Option<_>>()?;
-    matches_regex(rule, &values.join(text(rule, "separator").unwrap_or(";")))
+    matches_regex(
+        rule,
+        &values.join(string_attribute(rule, "separator").unwrap_or(";")),
+    )
 }
 
 fn matches_regex(rule: &[DisplayStatement], value: &str) -> Option<bool> {
-    let regex = text(rule, "regex").unwrap_or("(.*)");
+    let regex = string_attribute(rule, "regex").unwrap_or("(.*)");
     Some(search(&format!("^(?s:{regex})$")).ok()?.is_match(value))
 }
 
-fn attribute<'a>(body: &'a [DisplayStatement], wanted: &str) -> Option<&'a DisplayValue> {
+fn find_attribute<'a>(body: &'a [DisplayStatement], wanted: &str) -> Option<&'a DisplayValue> {
     body.iter().find_map(|statement| match statement {
         DisplayStatement::Attribute(name, value) if name == wanted => Some(value),
         _ => None,
     })
 }
 
-fn text<'a>(body: &'a [DisplayStatement], name: &str) -> Option<&'a str> {
-    match attribute(body, name)? {
+fn string_attribute<'a>(body: &'a [DisplayStatement], name: &str) -> Option<&'a str> {
+    match find_attribute(body, name)? {
         DisplayValue::Text(text) => Some(text),
         _ => None,
     }
@@ -189,7 +197,7 @@ fn text<'a>(body: &'a [DisplayStatement], name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn rule(action: &str, source: &str, regex: &str) -> DisplayStatement {
+    fn rule_block(action: &str, source: &str, regex: &str) -> DisplayStatement {
         let text = |text: &str| DisplayValue::Text(text.to_owned());
         let attributes = [
             ("action", text(action)),
@@ -211,15 +219,15 @@ mod tests {
         let labels = BTreeMap::from([("__name__", "go_threads")]);
         let number =
             |rules: &[DisplayStatement]| dropping_rule(rules, &labels).map(|step| step.number);
-        let drop_go = rule("drop", "__name__", "go_.*");
+        let drop_go = rule_block("drop", "__name__", "go_.*");
         assert_eq!(
-            number(&[rule("keep", "job", "a"), drop_go.clone()]),
+            number(&[rule_block("keep", "job", "a"), drop_go.clone()]),
             Some(2)
         );
-        assert_eq!(number(&[rule("keep", "__name__", "go")]), Some(1));
-        assert_eq!(number(&[rule("keep", "__name__", "go_.*")]), None);
+        assert_eq!(number(&[rule_block("keep", "__name__", "go")]), Some(1));
+        assert_eq!(number(&[rule_block("keep", "__name__", "go_.*")]), None);
         assert_eq!(
-            number(&[rule("replace", "__name__", "(.*)"), drop_go]),
+            number(&[rule_block("replace", "__name__", "(.*)"), drop_go]),
             None
         );
     }

@@ -85,18 +85,19 @@ struct UiState {
 /// Returns the routes of the pages under `prefix`, which is empty or starts with a slash.
 pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
     let node = hostname::get().unwrap_or_default();
-    let window = UiState {
-        _peer_queries: Arc::new(peer_queries::open(&app)),
+    let state = UiState {
+        _peer_queries: Arc::new(peer_queries::register_handler(&app)),
         app,
         prefix: prefix.into(),
         node: node.to_string_lossy().into(),
     };
+
     let at = |path: &str| format!("{prefix}{path}");
     let mut routes = Router::new()
         .route(&at("/"), get(overview::page))
         .route(&at("/graph"), get(pipeline::page))
-        .route(&at("/graph/{*module}"), get(pipeline::inside))
-        .route(&at("/remotecfg"), get(pipeline::remote))
+        .route(&at("/graph/{*module}"), get(pipeline::module_page))
+        .route(&at("/remotecfg"), get(pipeline::remote_page))
         .route(&at("/component/{*id}"), get(component::page))
         .route(&at("/reference/{name}"), get(component::reference_page))
         .route(&at("/queues"), get(queues::page))
@@ -110,7 +111,7 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         )
         .route(&at("/queues/pause"), post(queues::pause))
         .route(&at("/queues/resume"), post(queues::resume))
-        .route(&at("/live"), get(live::choice))
+        .route(&at("/live"), get(live::selection_page))
         .route(&at("/live/{*id}"), get(live::page))
         .route(&at("/watch/{*id}"), get(live::watch))
         .route(&at("/try/{*id}"), get(trial::page).post(trial::run))
@@ -119,7 +120,8 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         .route(&at("/cost"), get(cost::page))
         .route(&at("/tenants"), get(tenants::page))
         .route(&at("/clustering"), get(cluster::page))
-        .route(&at("/assets/{name}"), get(asset));
+        .route(&at("/assets/{name}"), get(serve_asset));
+
     if !prefix.is_empty() {
         let pages = format!("{prefix}/");
         routes = routes
@@ -128,7 +130,7 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
     }
     routes
         .layer(middleware::from_fn(with_headers))
-        .with_state(window)
+        .with_state(state)
 }
 
 async fn with_headers(request: Request, next: Next) -> Response {
@@ -138,24 +140,24 @@ async fn with_headers(request: Request, next: Next) -> Response {
 }
 
 /// Serves a script, style sheet or image.
-async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
+async fn serve_asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     let Some(asset) = ui::assets().iter().find(|asset| asset.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let version = format!("\"{:x}\"", xxh3_64(asset.text.as_bytes()));
-    let kept = headers
+    let client_etag = headers
         .get(IF_NONE_MATCH)
-        .and_then(|kept| kept.to_str().ok());
-    let about = [
+        .and_then(|client_etag| client_etag.to_str().ok());
+    let cache_headers = [
         (ETAG, version.clone()),
         (CACHE_CONTROL, "no-cache".to_owned()),
     ];
-    if kept == Some(version.as_str()) {
-        (StatusCode::NOT_MODIFIED, about).into_response()
+    if client_etag == Some(version.as_str()) {
+        (StatusCode::NOT_MODIFIED, cache_headers).into_response()
     } else {
         (
-            about,
-            compressed(asset.kind, asset.text.to_owned(), &headers),
+            cache_headers,
+            compressed_response(asset.kind, asset.text.to_owned(), &headers),
         )
             .into_response()
     }
@@ -192,8 +194,8 @@ impl FromRequestParts<UiState> for PageRequest {
 
 impl PageRequest {
     /// Responds with a 404 page.
-    fn missing(&self, sentence: &str) -> Response {
-        let page = self.frame.missing(sentence);
+    fn missing(&self, message: &str) -> Response {
+        let page = self.frame.missing(message);
         (StatusCode::NOT_FOUND, self.respond(page)).into_response()
     }
 
@@ -202,23 +204,23 @@ impl PageRequest {
         let fresh = [(CACHE_CONTROL, "no-store")];
         (
             fresh,
-            compressed("text/html; charset=utf-8", page, &self.headers),
+            compressed_response("text/html; charset=utf-8", page, &self.headers),
         )
             .into_response()
     }
 }
 
 /// Builds a response, compressed with gzip if the client accepts it.
-fn compressed(kind: &'static str, text: String, headers: &HeaderMap) -> Response {
+fn compressed_response(kind: &'static str, text: String, headers: &HeaderMap) -> Response {
     let accepted = headers
         .get(ACCEPT_ENCODING)
         .and_then(|accepted| accepted.to_str().ok());
     let kind = (CONTENT_TYPE, HeaderValue::from_static(kind));
     if text.len() >= COMPRESSED_MIN && accepted.is_some_and(|accepted| accepted.contains("gzip")) {
-        let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-        if let Ok(compressed) = packer
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        if let Ok(compressed) = encoder
             .write_all(text.as_bytes())
-            .and_then(|()| packer.finish())
+            .and_then(|()| encoder.finish())
         {
             let encoding = (CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             return ([kind, encoding], compressed).into_response();
@@ -228,7 +230,7 @@ fn compressed(kind: &'static str, text: String, headers: &HeaderMap) -> Response
 }
 
 /// Converts a health state to the state that the UI displays.
-fn state(health: HealthState) -> ui::DisplayState {
+fn display_state(health: HealthState) -> ui::DisplayState {
     match health {
         HealthState::Healthy => ui::DisplayState::Good,
         HealthState::Unknown => ui::DisplayState::Unknown,
@@ -245,21 +247,21 @@ struct StallReason {
 
 impl StallReason {
     /// Returns why the account's destination receives no data, if that is the case.
-    fn of(account: &LedgerAccount) -> Option<Self> {
-        let owed = account.owed.as_ref()?;
-        if let Some(halt) = &owed.halt {
-            return Some(Self::paused(halt));
+    fn from_account(account: &LedgerAccount) -> Option<Self> {
+        let backlog = account.owed.as_ref()?;
+        if let Some(pause) = &backlog.halt {
+            return Some(Self::paused(pause));
         }
-        let setback = owed.setback.as_ref()?;
+        let failure = backlog.setback.as_ref()?;
         Some(Self {
             state: ui::DisplayState::Waiting,
-            message: redact::text(&setback.message).into_owned(),
-            since: setback.since,
+            message: redact::text(&failure.message).into_owned(),
+            since: failure.since,
         })
     }
 
-    fn paused(halt: &ManualPause) -> Self {
-        let ManualPause { name, since } = halt;
+    fn paused(pause: &ManualPause) -> Self {
+        let ManualPause { name, since } = pause;
         let message = format!(
             "delivery is paused; resume it on the Queues page or with `corten queue resume \
              {name}`"
@@ -280,7 +282,7 @@ fn with_remote(view: &mut NodeView) {
 }
 
 /// Returns the component ID in an account name, without the endpoint.
-pub(super) fn owner(component: &str) -> &str {
+pub(super) fn component_id(component: &str) -> &str {
     component.split('#').next().unwrap_or_default()
 }
 

@@ -13,7 +13,7 @@ use ui::{
     SignalFlow, TimeSeries,
 };
 
-use super::{PageRequest, StallReason, cluster_totals, owner, state};
+use super::{PageRequest, StallReason, cluster_totals, component_id, display_state};
 use crate::{
     admin::{
         peer_queries::{PeerQuery, query_selected},
@@ -47,9 +47,9 @@ const STALL_ROWS: usize = 4;
 /// The most losses, and the most refusals, that one node lists.
 const INCIDENTS_MAX: usize = 20;
 
-pub(super) async fn page(visit: PageRequest, Query(selection): Query<PageSelection>) -> Response {
-    let overview = cluster_overview(&visit.app, selection).await;
-    visit.respond(overview.render(&visit.frame))
+pub(super) async fn page(request: PageRequest, Query(selection): Query<PageSelection>) -> Response {
+    let overview = cluster_overview(&request.app, selection).await;
+    request.respond(overview.render(&request.frame))
 }
 
 /// Adds up the overviews of the selected members.
@@ -59,8 +59,8 @@ pub(in crate::admin) async fn cluster_overview(
 ) -> OverviewPage {
     let nodes = query_selected(app, &PeerQuery::Overview, &mut selection).await;
     let status = app.services().cluster().status();
-    let own = status.and_then(|it| it.peers.into_iter().find(|peer| peer.is_self));
-    cluster_totals::sum(
+    let own = status.and_then(|status| status.peers.into_iter().find(|peer| peer.is_self));
+    cluster_totals::sum_nodes(
         nodes,
         &own.map(|peer| peer.name).unwrap_or_default(),
         selection,
@@ -76,7 +76,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
 
     let forwarding: HashSet<&str> = views
         .iter()
-        .filter(|view| view.hands_on)
+        .filter(|view| view.forwards_data)
         .map(|view| &*view.id)
         .collect();
     let incidents = app
@@ -109,12 +109,12 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
                 cluster_status.peers.len() + cluster_status.missing.len(),
             )
         }),
-        flows: flows(&history),
+        flows: signal_flows(&history),
         interval: INTERVAL,
         selection: PageSelection::default(),
         dead_letter_nodes: Vec::new(),
-        accounts: destinations(&views, &accounts),
-        room: room(app, &history, &accounts),
+        accounts: destination_accounts(&views, &accounts),
+        room: disk_capacity(app, &history, &accounts),
         dead_letters: DeadLetters::new(app.services().wal().clone())
             .items()
             .iter()
@@ -127,7 +127,7 @@ fn describe_loss((loss, items): &(Incident, u64)) -> HealthProblem {
     let noun = if *items == 1 { "item" } else { "items" };
     HealthProblem {
         state: DisplayState::Bad,
-        component: Some(owner(&loss.component).to_owned()),
+        component: Some(component_id(&loss.component).to_owned()),
         message: format!(
             "dropped {items} {noun} of {} (reason {})",
             loss.signal, loss.reason
@@ -144,7 +144,7 @@ fn describe_refusal((refusal, _): &(Incident, u64)) -> HealthProblem {
     };
     HealthProblem {
         state: DisplayState::Waiting,
-        component: Some(owner(&refusal.component).to_owned()),
+        component: Some(component_id(&refusal.component).to_owned()),
         message: format!(
             "refused {}{sender} (reason {})",
             refusal.signal, refusal.reason
@@ -159,7 +159,7 @@ fn pipeline_problems(
     views: &[NodeView],
     accounts: &[ledger::LedgerAccount],
 ) -> Vec<HealthProblem> {
-    let of_node = |message: String| HealthProblem {
+    let node_problem = |message: String| HealthProblem {
         state: DisplayState::Bad,
         component: None,
         message: redact::text(&message).into_owned(),
@@ -176,51 +176,55 @@ fn pipeline_problems(
         .into_iter()
         .chain(gossip)
         .chain(app.log_problems())
-        .map(of_node)
+        .map(node_problem)
         .collect();
-    let ill = views
+
+    let unhealthy = views
         .iter()
         .filter(|view| view.health.state != HealthState::Healthy);
-    pipeline_problems.extend(ill.map(|view| HealthProblem {
-        state: state(view.health.state),
+    pipeline_problems.extend(unhealthy.map(|view| HealthProblem {
+        state: display_state(view.health.state),
         component: Some(view.id.to_string()),
         message: redact::text(&view.health.message).into_owned(),
         since: Some(view.since),
     }));
+
     // A destination has one queue per signal and tenant, and they usually fail for the same reason.
-    let mut setbacks: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
+    let mut failures: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
     for account in accounts {
-        if let Some(owed) = &account.owed
-            && let Some(setback) = &owed.setback
-            && owed.halt.is_none()
+        if let Some(backlog) = &account.owed
+            && let Some(failure) = &backlog.setback
+            && backlog.halt.is_none()
         {
-            let known = setbacks.entry(&account.component).or_insert((setback, 0));
-            known.1 += owed.items;
-            if setback.since < known.0.since {
-                known.0 = setback;
+            let known = failures.entry(&account.component).or_insert((failure, 0));
+            known.1 += backlog.items;
+            if failure.since < known.0.since {
+                known.0 = failure;
             }
         }
     }
-    for (component, (setback, items)) in setbacks {
-        let lasts = setback
+
+    for (component, (failure, items)) in failures {
+        let failing_for = failure
             .since
             .and_then(|since| since.elapsed().ok())
             .unwrap_or_default();
-        let id = owner(component);
+        let id = component_id(component);
         let is_named = pipeline_problems
             .iter()
             .any(|problem| problem.component.as_deref() == Some(id));
-        if lasts >= FAILURE_LISTED_AFTER && !is_named {
-            let said = redact::text(&setback.message);
+        if failing_for >= FAILURE_LISTED_AFTER && !is_named {
+            let cause = redact::text(&failure.message);
             pipeline_problems.push(HealthProblem {
                 state: DisplayState::Waiting,
                 component: Some(id.to_owned()),
-                message: format!("{said} ({items} items queued)"),
-                since: setback.since,
+                message: format!("{cause} ({items} items queued)"),
+                since: failure.since,
             });
         }
     }
-    pipeline_problems.extend(paused(app, accounts));
+
+    pipeline_problems.extend(paused_destinations(app, accounts));
     pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
     pipeline_problems
 }
@@ -246,40 +250,46 @@ async fn targets_down(app: &App) -> Vec<HealthProblem> {
 }
 
 /// Returns the destinations that an operator has paused, including those without queued data.
-fn paused(app: &App, accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
-    let problem = |halt: ManualPause| {
-        let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
-        let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
-        let items: u64 = owed.map(|owed| owed.items).sum();
+fn paused_destinations(app: &App, accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
+    let problem = |pause: ManualPause| {
+        let backlogs = accounts.iter().filter_map(|account| account.owed.as_ref());
+        let backlog = backlogs.filter(|backlog| backlog.halt.as_ref() == Some(&pause));
+        let items: u64 = backlog.map(|backlog| backlog.items).sum();
         let StallReason {
             state,
             message,
             since,
-        } = StallReason::paused(&halt);
+        } = StallReason::paused(&pause);
         HealthProblem {
             state,
-            component: Some(owner(&halt.name).to_owned()),
+            component: Some(component_id(&pause.name).to_owned()),
             message: format!("{message} ({items} items queued)"),
             since,
         }
     };
     app.services()
         .ledger()
-        .halted()
+        .paused_queues()
         .all()
         .map(problem)
         .collect()
 }
 
 /// Returns the accounts of destinations, summed over all tenants.
-pub(super) fn destinations(
+pub(super) fn destination_accounts(
     views: &[NodeView],
     accounts: &[ledger::LedgerAccount],
 ) -> Vec<DestinationAccount> {
-    let hands_on = |id: &str| views.iter().any(|view| view.hands_on && *view.id == *id);
+    let forwards = |id: &str| {
+        views
+            .iter()
+            .any(|view| view.forwards_data && *view.id == *id)
+    };
     let mut all: BTreeMap<(&str, Signal), DestinationAccount> = BTreeMap::new();
     for account in accounts {
-        if account.accepted == 0 || !account.is_destination() || hands_on(owner(&account.component))
+        if account.accepted == 0
+            || !account.is_destination()
+            || forwards(component_id(&account.component))
         {
             continue;
         }
@@ -292,14 +302,14 @@ pub(super) fn destinations(
             });
         sum.accepted += account.accepted;
         sum.delivered += account.delivered;
-        sum.queued += account.owed.as_ref().map_or(0, |owed| owed.items);
-        add(&mut sum.dropped, &account.dropped);
-        add(&mut sum.dead_lettered, &account.dead_lettered);
+        sum.queued += account.owed.as_ref().map_or(0, |backlog| backlog.items);
+        add_reasons(&mut sum.dropped, &account.dropped);
+        add_reasons(&mut sum.dead_lettered, &account.dead_lettered);
     }
     all.into_values().collect()
 }
 
-pub(super) fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
+pub(super) fn add_reasons(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
     for (reason, items) in reasons {
         match sum.iter_mut().find(|(known, _)| known == reason) {
             Some((_, sum)) => *sum += items,
@@ -309,7 +319,7 @@ pub(super) fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>)
 }
 
 /// Returns the rates of each signal that has been received.
-fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
+fn signal_flows(history: &[HistorySample]) -> Vec<SignalFlow> {
     let Some(last) = history.last() else {
         return Vec::new();
     };
@@ -365,8 +375,12 @@ fn flows(history: &[HistorySample]) -> Vec<SignalFlow> {
 }
 
 /// Returns the free WAL space, and the time until the first limit if nothing were delivered.
-fn room(app: &App, history: &[HistorySample], accounts: &[ledger::LedgerAccount]) -> DiskCapacity {
-    let (owed, free) = app.services().wal().room();
+fn disk_capacity(
+    app: &App,
+    history: &[HistorySample],
+    accounts: &[ledger::LedgerAccount],
+) -> DiskCapacity {
+    let (pending_bytes, free) = app.services().wal().room();
     let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
         [first, .., last] => {
@@ -376,15 +390,19 @@ fn room(app: &App, history: &[HistorySample], accounts: &[ledger::LedgerAccount]
         _ => 0.0,
     };
     let fills_disk = rate > 0.0 && app.services().shared_log().get().is_none();
-    let lasts = free.filter(|_| fills_disk).map(|free| free as f64 / rate);
-    let lasts = lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
+    let time_to_full = free.filter(|_| fills_disk).map(|free| free as f64 / rate);
+    let time_to_full =
+        time_to_full.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
 
     let earlier = crate::services::outage_tolerance(app.services(), accounts)
-        .filter(|tolerance| lasts.is_none_or(|lasts| tolerance.time < lasts));
+        .filter(|tolerance| time_to_full.is_none_or(|time_to_full| tolerance.time < time_to_full));
     DiskCapacity {
-        owed,
+        owed: pending_bytes,
         free,
-        lasts: earlier.as_ref().map(|tolerance| tolerance.time).or(lasts),
+        lasts: earlier
+            .as_ref()
+            .map(|tolerance| tolerance.time)
+            .or(time_to_full),
         limit: earlier.map(|tolerance| tolerance.limit),
     }
 }
@@ -409,7 +427,7 @@ mod tests {
         };
         let history: Vec<_> = (0..35).map(sample).collect();
 
-        assert_eq!(flows(&history[..=30])[0].delivered.last(), 10.0);
-        assert_eq!(flows(&history)[0].delivered.last(), 0.0);
+        assert_eq!(signal_flows(&history[..=30])[0].delivered.last(), 10.0);
+        assert_eq!(signal_flows(&history)[0].delivered.last(), 0.0);
     }
 }

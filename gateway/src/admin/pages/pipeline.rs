@@ -11,7 +11,8 @@ use syntax::FromValue;
 use ui::{DisplayState, PageSelection, PipelineNode, PipelinePage};
 
 use super::{
-    PageRequest, StallReason, cluster_totals, owner, related_components, state, with_remote,
+    PageRequest, StallReason, cluster_totals, component_id, display_state, related_components,
+    with_remote,
 };
 use crate::{
     admin::{
@@ -34,34 +35,38 @@ pub(super) struct SearchQuery {
 }
 
 /// Shows the components that are not in a module.
-pub(super) async fn page(visit: PageRequest, search: Query<SearchQuery>) -> Response {
-    draw(visit, String::new(), search).await
+pub(super) async fn page(request: PageRequest, search: Query<SearchQuery>) -> Response {
+    render_page(request, String::new(), search).await
 }
 
 /// Shows the components of one module.
-pub(super) async fn inside(
-    visit: PageRequest,
+pub(super) async fn module_page(
+    request: PageRequest,
     Path(module): Path<String>,
     search: Query<SearchQuery>,
 ) -> Response {
-    draw(visit, module, search).await
+    render_page(request, module, search).await
 }
 
 /// Shows the remote configuration.
-pub(super) async fn remote(visit: PageRequest, search: Query<SearchQuery>) -> Response {
-    draw(visit, REMOTE.to_owned(), search).await
+pub(super) async fn remote_page(request: PageRequest, search: Query<SearchQuery>) -> Response {
+    render_page(request, REMOTE.to_owned(), search).await
 }
 
-async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQuery>) -> Response {
+async fn render_page(
+    request: PageRequest,
+    module: String,
+    Query(search): Query<SearchQuery>,
+) -> Response {
     let mut selection = PageSelection {
         node: search.node,
         ..PageSelection::default()
     };
     let query = PeerQuery::Pipeline(module.clone());
-    let members = query_selected(&visit.app, &query, &mut selection).await;
+    let members = query_selected(&request.app, &query, &mut selection).await;
     let nodes = cluster_totals::sum_pipelines(members);
     if nodes.is_none() && selection.unreachable.is_empty() {
-        return visit.missing("No module has this ID.");
+        return request.missing("No module has this ID.");
     }
     let pipeline = PipelinePage {
         nodes: nodes.unwrap_or_default(),
@@ -69,7 +74,7 @@ async fn draw(visit: PageRequest, module: String, Query(search): Query<SearchQue
         search: search.q,
         selection,
     };
-    visit.respond(pipeline.render(&visit.frame))
+    request.respond(pipeline.render(&request.frame))
 }
 
 /// Returns this node's components in a module, or `None` if it has no such module.
@@ -80,27 +85,33 @@ pub(in crate::admin) async fn node_pipeline(app: &App, module: &str) -> Option<V
     if !module.is_empty() && module != REMOTE && !views.iter().any(is_known) {
         return None;
     }
+
     let accounts = app.services().ledger().accounts();
     let rates = app.rates(&views);
-    let waits = waits(&accounts);
+    let stalls = stall_reasons(&accounts);
     let targets = target_counts(app).await;
     let mut dropped: HashMap<&str, u64> = HashMap::new();
     for account in &accounts {
-        *dropped.entry(owner(&account.component)).or_default() += account.lost();
+        *dropped.entry(component_id(&account.component)).or_default() += account.lost();
     }
-    let condition = |view: &NodeView| match state(view.health.state) {
-        DisplayState::Good if waits.contains_key(&*view.id) => {
-            let wait = &waits[&*view.id];
-            (wait.state, wait.message.clone())
+
+    let condition = |view: &NodeView| match display_state(view.health.state) {
+        DisplayState::Good if stalls.contains_key(&*view.id) => {
+            let stall = &stalls[&*view.id];
+            (stall.state, stall.message.clone())
         }
         state => (state, view.health.message.clone()),
     };
+
     let node = |(number, view): (usize, &NodeView)| {
         let (mut state, mut message) = condition(view);
         for inner in inside_of(&views, view) {
-            let (inner_state, why) = condition(inner);
+            let (inner_state, inner_message) = condition(inner);
             if inner_state > state {
-                (state, message) = (inner_state, format!("{}: {why}", inner.local_id()));
+                (state, message) = (
+                    inner_state,
+                    format!("{}: {inner_message}", inner.local_id()),
+                );
             }
         }
         PipelineNode {
@@ -150,9 +161,13 @@ fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Ite
 }
 
 /// Returns why destinations currently receive no data, by component.
-fn waits(accounts: &[LedgerAccount]) -> HashMap<&str, StallReason> {
+fn stall_reasons(accounts: &[LedgerAccount]) -> HashMap<&str, StallReason> {
     let accounts = accounts.iter();
-    let waits =
-        accounts.filter_map(|account| Some((owner(&account.component), StallReason::of(account)?)));
+    let waits = accounts.filter_map(|account| {
+        Some((
+            component_id(&account.component),
+            StallReason::from_account(account)?,
+        ))
+    });
     waits.collect()
 }

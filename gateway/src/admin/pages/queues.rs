@@ -62,45 +62,47 @@ impl QueuePageParameters {
 }
 
 pub(super) async fn page(
-    visit: PageRequest,
-    Query(wanted): Query<QueuePageParameters>,
+    request: PageRequest,
+    Query(parameters): Query<QueuePageParameters>,
 ) -> Response {
-    let services = visit.app.services();
+    let services = request.app.services();
     let accounts = services.ledger().accounts();
-    let can_be_paused = pause::destinations(&visit.app).await;
-    let mut queues: Vec<QueueRow> = accounts.into_iter().filter_map(queue).collect();
+    let can_be_paused = pause::pausable_destinations(&request.app).await;
+    let mut queues: Vec<QueueRow> = accounts.into_iter().filter_map(queue_row).collect();
     for queue in &mut queues {
         queue.can_be_paused = can_be_paused.contains(&queue.destination) || queue.paused.is_some();
     }
-    sort(&mut queues);
+    sort_queues(&mut queues);
+
     let letters = DeadLetters::new(services.wal().clone());
-    let (listed, kept) = match wanted.only {
+    let (listed, dead_items) = match parameters.only {
         Some(_) => (Vec::new(), Vec::new()),
         None => {
             let listed = letters.list(&DeadLetterSelection::default()).await;
             (listed.unwrap_or_default(), letters.items())
         }
     };
+
     let mut selection = PageSelection {
-        node: wanted.node.clone(),
+        node: parameters.node.clone(),
         ..PageSelection::default()
     };
-    let totals = cluster_queues(&visit.app, &mut selection).await;
+    let totals = cluster_queues(&request.app, &mut selection).await;
     let page = QueuesPage {
         totals,
         selection,
         queues,
-        letters: listed.into_iter().flat_map(newest).collect(),
-        kept,
-        done: wanted.done(),
+        letters: listed.into_iter().flat_map(newest_letters).collect(),
+        dead_letter_items: dead_items,
+        done: parameters.done(),
     };
-    visit.respond(page.render(&visit.frame))
+    request.respond(page.render(&request.frame))
 }
 
 /// Returns this node's queues, summed over tenants.
 pub(in crate::admin) fn node_queues(app: &App) -> Vec<QueueRow> {
     let accounts = app.services().ledger().accounts();
-    sum_queues(accounts.into_iter().filter_map(queue))
+    sum_queues(accounts.into_iter().filter_map(queue_row))
 }
 
 /// Adds up the queues of the selected members.
@@ -111,7 +113,7 @@ pub(in crate::admin) async fn cluster_queues(
     let mut members = query_selected::<Vec<QueueRow>>(app, &PeerQuery::Queues, selection).await;
     if members.len() > 1 {
         for (name, queues) in &mut members {
-            for failure in queues.iter_mut().filter_map(|it| it.setback.as_mut()) {
+            for failure in queues.iter_mut().filter_map(|queue| queue.setback.as_mut()) {
                 failure.message = format!("{name}: {}", failure.message);
             }
         }
@@ -120,7 +122,7 @@ pub(in crate::admin) async fn cluster_queues(
 }
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
-fn sort(queues: &mut [QueueRow]) {
+fn sort_queues(queues: &mut [QueueRow]) {
     queues.sort_by(|one, other| {
         (&one.destination, &one.signal, &one.tenant).cmp(&(
             &other.destination,
@@ -130,7 +132,7 @@ fn sort(queues: &mut [QueueRow]) {
     });
 }
 
-fn queue(account: ledger::LedgerAccount) -> Option<QueueRow> {
+fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
     let QueueBacklog {
         items,
         bytes,
@@ -138,15 +140,16 @@ fn queue(account: ledger::LedgerAccount) -> Option<QueueRow> {
         speed,
         used,
         survives,
-        halt,
-        setback,
+        halt: pause,
+        setback: failure,
         ..
     } = account.owed?;
-    let setback = setback.map(|setback| RetryableFailure {
-        message: redact::text(&setback.message).into_owned(),
-        since: setback.since,
-        again: setback.again,
+    let failure = failure.map(|failure| RetryableFailure {
+        message: redact::text(&failure.message).into_owned(),
+        since: failure.since,
+        again: failure.again,
     });
+
     Some(QueueRow {
         destination: account.component,
         signal: account.signal.to_string(),
@@ -158,15 +161,15 @@ fn queue(account: ledger::LedgerAccount) -> Option<QueueRow> {
         bytes_rate: speed.bytes,
         used,
         lasts: Duration::try_from_secs_f64(survives).ok(),
-        paused: halt.map(|halt| (halt.name, halt.since)),
+        paused: pause.map(|pause| (pause.name, pause.since)),
         can_be_paused: false,
-        setback,
+        setback: failure,
     })
 }
 
 /// Returns the newest dead letters of a destination.
-fn newest(kept: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
-    let DeadLetterStats { component, letters } = kept;
+fn newest_letters(stats: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
+    let DeadLetterStats { component, letters } = stats;
     letters
         .into_iter()
         .rev()
@@ -184,61 +187,59 @@ fn newest(kept: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
         })
 }
 
-pub(super) async fn replay(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
-    let selection = match choice.explicit_selection() {
+pub(super) async fn replay(request: PageRequest, Query(query): Query<DeadLetterQuery>) -> Response {
+    let selection = match query.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     };
-    let moved = crate::admin::dead_letters::requeue(&visit.app, &selection).await;
-    back(&visit, "replayed", moved.map(|(moved, _)| moved.letters))
+    let moved = crate::admin::dead_letters::requeue(&request.app, &selection).await;
+    redirect_with_result(&request, "replayed", moved.map(|(moved, _)| moved.letters))
 }
 
-pub(super) async fn remove(visit: PageRequest, Query(choice): Query<DeadLetterQuery>) -> Response {
-    let letters = DeadLetters::new(visit.app.services().wal().clone());
-    let selection = match choice.explicit_selection() {
+pub(super) async fn remove(request: PageRequest, Query(query): Query<DeadLetterQuery>) -> Response {
+    let letters = DeadLetters::new(request.app.services().wal().clone());
+    let selection = match query.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     };
     let moved = letters.remove(&selection).await;
-    back(&visit, "removed", moved.map(|moved| moved.letters))
+    redirect_with_result(&request, "removed", moved.map(|moved| moved.letters))
 }
 
 pub(super) async fn pause(
-    visit: PageRequest,
-    Query(choice): Query<pause::PauseQuery>,
+    request: PageRequest,
+    Query(query): Query<pause::PauseQuery>,
 ) -> Result<Redirect, PauseError> {
-    pause::change(&visit.app, &choice, PauseAction::Pause).await?;
-    Ok(confirm_pause(&visit, &choice.component, true))
+    pause::apply_action(&request.app, &query, PauseAction::Pause).await?;
+    Ok(confirm_pause(&request, &query.component, true))
 }
 
 pub(super) async fn resume(
-    visit: PageRequest,
-    Query(choice): Query<pause::PauseQuery>,
+    request: PageRequest,
+    Query(query): Query<pause::PauseQuery>,
 ) -> Result<Redirect, PauseError> {
-    pause::change(&visit.app, &choice, PauseAction::Resume).await?;
-    Ok(confirm_pause(&visit, &choice.component, false))
+    pause::apply_action(&request.app, &query, PauseAction::Resume).await?;
+    Ok(confirm_pause(&request, &query.component, false))
 }
 
 /// Redirects to the page with a confirmation that names the destination.
-fn confirm_pause(visit: &PageRequest, component: &str, is_paused: bool) -> Redirect {
-    let (prefix, component) = (
-        &visit.frame.prefix,
-        utf8_percent_encode(component, NON_ALPHANUMERIC),
-    );
+fn confirm_pause(request: &PageRequest, component: &str, is_paused: bool) -> Redirect {
+    let prefix = &request.frame.prefix;
+    let component = utf8_percent_encode(component, NON_ALPHANUMERIC);
     Redirect::to(&format!(
         "{prefix}/queues?paused={is_paused}&component={component}"
     ))
 }
 
 /// Redirects to the page, with the result of the action.
-fn back(
-    visit: &PageRequest,
-    what: &str,
+fn redirect_with_result(
+    request: &PageRequest,
+    action: &str,
     letters: Result<u64, crate::delivery::DeadLetterError>,
 ) -> Response {
-    let prefix = &visit.frame.prefix;
+    let prefix = &request.frame.prefix;
     match letters {
-        Ok(letters) => Redirect::to(&format!("{prefix}/queues?{what}={letters}")).into_response(),
+        Ok(letters) => Redirect::to(&format!("{prefix}/queues?{action}={letters}")).into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }

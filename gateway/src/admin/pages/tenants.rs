@@ -29,6 +29,7 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     tenants.retain(|(name, _)| name.to_lowercase().contains(&wanted));
     tenants.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
     let more = tenants.len().saturating_sub(ROWS_MAX);
+
     let registry = request.app.services().tenants();
     let rows = tenants
         .into_iter()
@@ -39,13 +40,16 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
                 .unwrap_or_default(),
             name,
             bytes: usage.bytes(),
-            items: usage.by_signal().map(|(_, of)| of.items),
+            items: usage
+                .by_signal()
+                .map(|(_, signal_usage)| signal_usage.items),
             active_series: usage.active_series,
             active_streams: usage.active_streams,
             refused: usage.refused,
             over_limit: usage.over_limit,
             growing_label: usage.growing_label,
         });
+
     let page = TenantsPage {
         filter: filter.name,
         rows: rows.collect(),

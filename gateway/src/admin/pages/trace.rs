@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use ui::{DisplayState, TraceFinding, TraceReport};
 
-use super::cluster::owned;
+use super::cluster::trace_owner;
 use crate::{
     admin::{
         findings::{self, FindingKind},
@@ -14,7 +14,7 @@ use crate::{
     trace_tracker::TraceId,
 };
 
-pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
+pub(super) async fn find_trace(app: &App, id: &TraceId) -> TraceReport {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let PeerResponses { given, silent } =
         peer_queries::query_all::<Vec<findings::TraceFinding>>(app, &PeerQuery::Trace(text)).await;
@@ -23,16 +23,16 @@ pub(super) async fn find(app: &App, id: &TraceId) -> TraceReport {
         let node = if node == me { String::new() } else { node };
         findings
             .into_iter()
-            .map(move |finding| shown(finding, node.clone()))
+            .map(move |finding| display_finding(finding, node.clone()))
     });
     TraceReport {
         findings: findings.collect(),
-        owner: owned(app, id),
+        owner: trace_owner(app, id),
         silent,
     }
 }
 
-fn shown(finding: findings::TraceFinding, node: String) -> TraceFinding {
+fn display_finding(finding: findings::TraceFinding, node: String) -> TraceFinding {
     TraceFinding {
         node,
         component: finding.component,

@@ -21,7 +21,7 @@ use super::{PageRequest, trial_files};
 use crate::{
     admin::{
         redact,
-        trial::{TrialRequest, TrialResult, attempt},
+        trial::{TrialRequest, TrialResult, run_trial},
     },
     app::App,
     graph::{Engine, NodeView},
@@ -49,15 +49,15 @@ pub(super) struct TrialParameters {
 
 /// Shows the running block and the next data that the component receives.
 pub(super) async fn page(
-    visit: PageRequest,
+    request: PageRequest,
     Path(id): Path<String>,
     Query(wanted): Query<TrialParameters>,
 ) -> Response {
-    let Some((view, block)) = block(&visit.app, &id).await else {
-        return visit.missing("No component with this ID supports trying a change.");
+    let Some((view, block)) = trial_block(&request.app, &id).await else {
+        return request.missing("No component with this ID supports trying a change.");
     };
     let seconds = wanted.wait.unwrap_or(WAIT).min(WAIT_MAX);
-    let captured = capture(&visit.app, &id, Duration::from_secs(seconds)).await;
+    let captured = capture_input(&request.app, &id, Duration::from_secs(seconds)).await;
     let is_allowed = captured.is_some();
     let (input, tenant) = captured.unwrap_or_default();
     let trial = TrialPage {
@@ -69,14 +69,15 @@ pub(super) async fn page(
         is_allowed,
         ..TrialPage::default()
     };
-    visit.respond(trial.render(&visit.frame))
+    request.respond(trial.render(&request.frame))
 }
 
 /// Shows the output of the edited block next to that of the running one.
-pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
-    let Some((view, before)) = block(&visit.app, &id).await else {
-        return visit.missing("No component with this ID supports trying a change.");
+pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
+    let Some((view, before)) = trial_block(&request.app, &id).await else {
+        return request.missing("No component with this ID supports trying a change.");
     };
+
     let mut fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     // Browsers submit forms with CRLF line endings.
     let mut field = |name: &str| {
@@ -85,15 +86,18 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
             .unwrap_or_default()
             .replace("\r\n", "\n")
     };
-    let (after, input, tenant) = (field("block"), field("input"), field("tenant"));
+    let after = field("block");
+    let input = field("input");
+    let tenant = field("tenant");
     let is_checked_only = !field("check").is_empty();
+
     let mut trial = TrialPage {
         component: view.id.to_string(),
         module: view.module_id().to_owned(),
-        is_allowed: visit.app.services().live_debugging().is_allowed(),
+        is_allowed: request.app.services().live_debugging().is_allowed(),
         ..TrialPage::default()
     };
-    let engine = visit.app.graph_of(&id);
+    let engine = request.app.graph_of(&id);
     let task = TrialRequest {
         component: view.local_id().to_owned(),
         before: inline_references(engine, &id, &before).await,
@@ -109,57 +113,64 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
         },
         tenant: tenant.trim().to_owned(),
     };
+
     let allowed = check_single_block(&after, view.local_id());
-    let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
+    let result = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
         Err(diagnostic) => {
             trial.faults.push(diagnostic);
             Ok(TrialResult::default())
         }
         Ok(()) => {
-            let environment = environment(engine, &id, &[&before, &after]).await;
-            attempt(&task, environment).await
+            let environment = trial_environment(engine, &id, &[&before, &after]).await;
+            run_trial(&task, environment).await
         }
     };
-    match answer {
-        Ok(answer) => {
-            let faults = answer.found.into_iter().map(|found| BlockDiagnostic {
+
+    match result {
+        Ok(result) => {
+            let faults = result.found.into_iter().map(|found| BlockDiagnostic {
                 line: found.line,
                 is_error: found.is_error,
                 message: redact::text(&found.message).into_owned(),
             });
             trial.faults.extend(faults);
-            trial.outcome = answer
+            trial.outcome = result
                 .before
-                .zip(answer.after)
+                .zip(result.after)
                 .map(|(before, after)| TrialOutput {
-                    before: shown(before),
-                    after: shown(after),
+                    before: redact_outcome(before),
+                    after: redact_outcome(after),
                 });
         }
-        Err(why) => trial.failure = format!("The trial did not run: {why}."),
+        Err(error) => trial.failure = format!("The trial did not run: {error}."),
     }
+
     (trial.block, trial.input, trial.tenant) = (after, input, tenant);
-    visit.respond(trial.render(&visit.frame))
+    request.respond(trial.render(&request.frame))
 }
 
 /// Returns completions at the cursor position in the edited block.
-pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
+pub(super) async fn complete(
+    request: PageRequest,
+    Path(id): Path<String>,
+    form: Bytes,
+) -> Response {
     let fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     let field = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
-    let beside = visit.app.graph_of(&id).sibling_blocks(&id).await;
-    let beside = beside.into_iter().map(|block| block.text).collect();
-    let found = candidates(field("before"), field("behind"), beside);
+    let siblings = request.app.graph_of(&id).sibling_blocks(&id).await;
+    let siblings = siblings.into_iter().map(|block| block.text).collect();
+    let found = candidates(field("before"), field("behind"), siblings);
     // Between words, completions are only shown for values or on request.
     let is_wanted = found.replaces.0 > 0 || found.is_value || !field("asked").is_empty();
     let all = found.all.into_iter().filter(|_| is_wanted);
     let offered = Completions {
         replaces: found.replaces,
-        all: all.map(offer).collect(),
+        all: all.map(to_completion).collect(),
     };
-    visit.respond(offered.render())
+    request.respond(offered.render())
 }
 
-fn offer(candidate: CompletionCandidate) -> Completion {
+fn to_completion(candidate: CompletionCandidate) -> Completion {
     Completion {
         label: candidate.label,
         detail: candidate.detail,
@@ -168,16 +179,16 @@ fn offer(candidate: CompletionCandidate) -> Completion {
     }
 }
 
-fn shown(outcome: Result<Vec<String>, String>) -> Result<Vec<String>, String> {
+fn redact_outcome(outcome: Result<Vec<String>, String>) -> Result<Vec<String>, String> {
     let hide = |text: String| redact::text(&text).into_owned();
     match outcome {
         Ok(items) => Ok(items.into_iter().map(hide).collect()),
-        Err(why) => Err(hide(why)),
+        Err(error) => Err(hide(error)),
     }
 }
 
 /// Returns a component that supports trials, with its block formatted and redacted.
-async fn block(app: &App, id: &str) -> Option<(NodeView, String)> {
+async fn trial_block(app: &App, id: &str) -> Option<(NodeView, String)> {
     let engine = app.graph_of(id);
     let views = engine.view().await;
     let view = views.into_iter().find(|view| *view.id == *id)?;
@@ -192,11 +203,12 @@ async fn block(app: &App, id: &str) -> Option<(NodeView, String)> {
 
 /// Captures the next data that a component receives, with its tenant. Returns `None` if live
 /// debugging is disabled.
-async fn capture(app: &App, id: &str, wait: Duration) -> Option<(String, String)> {
+async fn capture_input(app: &App, id: &str, wait: Duration) -> Option<(String, String)> {
     if !app.services().live_debugging().is_allowed() {
         return None;
     }
-    let (mut tap, end) = (app.port(id).await?.tap(), Instant::now() + wait);
+    let mut tap = app.port(id).await?.tap();
+    let end = Instant::now() + wait;
     let items_max = NonZeroU64::new(ITEMS)?;
     loop {
         let batch = match timeout_at(end, tap.recv()).await {
@@ -221,13 +233,13 @@ fn check_single_block(text: &str, id: &str) -> Result<(), BlockDiagnostic> {
         // The trial reports syntax errors together with all other diagnostics.
         return Ok(());
     }
-    let is_it =
+    let is_component =
         |statement: &Statement| matches!(statement, Statement::Block(block) if block.id() == id);
     match file
         .body
         .statements
         .iter()
-        .find(|statement| !is_it(statement))
+        .find(|statement| !is_component(statement))
     {
         None if file.body.statements.len() == 1 => Ok(()),
         other => {
@@ -261,7 +273,7 @@ async fn inline_references(engine: &Engine, id: &str, block: &str) -> String {
             let field = fields.and_then(|fields| fields.get(name).cloned());
             value = field.unwrap_or(Value::Unknown);
         }
-        if let Some(text) = literal(&value, 0) {
+        if let Some(text) = format_literal(&value, 0) {
             let span = reference.span.start as usize..reference.span.end as usize;
             written.replace_range(span, &text);
         }
@@ -270,11 +282,12 @@ async fn inline_references(engine: &Engine, id: &str, block: &str) -> String {
 }
 
 /// Formats a value as a literal with secrets hidden. Returns `None` if it has no literal form.
-fn literal(value: &Value, depth: usize) -> Option<String> {
+fn format_literal(value: &Value, depth: usize) -> Option<String> {
     let text = |text: &str| Value::from(text).to_string();
     if depth > DEPTH_MAX {
         return None;
     }
+
     match value {
         Value::Secret(_) => Some(text(HIDDEN)),
         Value::OptionalSecret(secret) if secret.is_secret => Some(text(HIDDEN)),
@@ -282,7 +295,7 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
         Value::String(found) => Some(text(&redact::text(found))),
         Value::Null | Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Array(values) => {
-            let values = values.iter().map(|value| literal(value, depth + 1));
+            let values = values.iter().map(|value| format_literal(value, depth + 1));
             Some(format!(
                 "[{}]",
                 values.collect::<Option<Vec<_>>>()?.join(", ")
@@ -293,7 +306,7 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
                 let value = if redact::authenticates(name) {
                     text(HIDDEN)
                 } else {
-                    literal(value, depth + 1)?
+                    format_literal(value, depth + 1)?
                 };
                 Some(format!("{} = {value}", text(name)))
             });
@@ -304,7 +317,7 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
         }
         Value::Capsule(capsule) => match App::sink(capsule.type_name()) {
             Some(sink) => Some(sink.to_owned()),
-            None => literal(&Value::Object(capsule.to_object()?), depth + 1),
+            None => format_literal(&Value::Object(capsule.to_object()?), depth + 1),
         },
         Value::Function(_) | Value::Unknown => None,
     }
@@ -312,7 +325,7 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
 
 /// Returns the environment variables that the blocks read. A variable only has its real value if
 /// the component's page already shows that value.
-async fn environment(engine: &Engine, id: &str, blocks: &[&str]) -> BTreeMap<String, String> {
+async fn trial_environment(engine: &Engine, id: &str, blocks: &[&str]) -> BTreeMap<String, String> {
     let mut arguments = engine.detail(id).await.map(|detail| detail.arguments);
     if let Some(arguments) = &mut arguments {
         redact::json(arguments);

@@ -44,17 +44,23 @@ fn file_attributes(text: &str) -> Vec<FileAttribute> {
     let mut found = Vec::new();
     for block in file.body.blocks() {
         if let Some(definition) = App::definition(&block.name.dotted()) {
-            collect(&source, &block.body, (definition.arguments)(), &mut found);
+            collect_file_attributes(&source, &block.body, (definition.arguments)(), &mut found);
         }
     }
     found
 }
 
-fn collect(source: &SourceFile, body: &Body, schema: &Schema, found: &mut Vec<FileAttribute>) {
+fn collect_file_attributes(
+    source: &SourceFile,
+    body: &Body,
+    schema: &Schema,
+    found: &mut Vec<FileAttribute>,
+) {
     for statement in &body.statements {
         match statement {
             Statement::Attribute(attribute) => {
-                let (name, span) = (&attribute.name.text, attribute.value.span());
+                let name = &attribute.name.text;
+                let span = attribute.value.span();
                 if schema.field(name).is_some_and(|field| field.names_file) {
                     found.push(FileAttribute {
                         name: name.clone(),
@@ -66,7 +72,7 @@ fn collect(source: &SourceFile, body: &Body, schema: &Schema, found: &mut Vec<Fi
             Statement::Block(block) => {
                 let field = schema.field(&block.name.dotted());
                 if let Some(FieldKind::Block { schema, .. }) = field.map(|field| &field.kind) {
-                    collect(source, &block.body, schema(), found);
+                    collect_file_attributes(source, &block.body, schema(), found);
                 }
             }
         }

@@ -6,38 +6,38 @@ use ui::{DisplayStatement, DisplayValue};
 use crate::admin::redact;
 
 /// Converts a block body, with secrets hidden.
-pub(super) fn statements(mut body: Json) -> Vec<DisplayStatement> {
+pub(super) fn display_statements(mut body: Json) -> Vec<DisplayStatement> {
     redact::json(&mut body);
     body.as_array()
         .into_iter()
         .flatten()
-        .map(statement)
+        .map(display_statement)
         .collect()
 }
 
-fn statement(json: &Json) -> DisplayStatement {
+fn display_statement(json: &Json) -> DisplayStatement {
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
     if json["type"] == "block" {
         let body = json["body"].as_array().into_iter().flatten();
         return DisplayStatement::Block {
             name: text("name"),
             label: text("label"),
-            body: body.map(statement).collect(),
+            body: body.map(display_statement).collect(),
         };
     }
-    DisplayStatement::Attribute(text("name"), value(&json["value"]))
+    DisplayStatement::Attribute(text("name"), display_value(&json["value"]))
 }
 
-fn value(json: &Json) -> DisplayValue {
+fn display_value(json: &Json) -> DisplayValue {
     let shown = &json["value"];
     let items = || shown.as_array().into_iter().flatten();
     match (json["type"].as_str().unwrap_or_default(), shown) {
         ("string", Json::String(text)) => DisplayValue::Text(text.clone()),
-        ("array", _) => DisplayValue::Array(items().map(value).collect()),
+        ("array", _) => DisplayValue::Array(items().map(display_value).collect()),
         ("object", _) => {
             let field = |field: &Json| {
                 let name = field["key"].as_str().unwrap_or_default();
-                (name.to_owned(), value(&field["value"]))
+                (name.to_owned(), display_value(&field["value"]))
             };
             DisplayValue::Object(items().map(field).collect())
         }
@@ -77,6 +77,6 @@ mod tests {
                 body: vec![key],
             },
         ];
-        assert_eq!(statements(body), expected);
+        assert_eq!(display_statements(body), expected);
     }
 }

@@ -76,7 +76,7 @@ impl ComponentIdentity {
         {
             let name = attribute.name.text.as_str();
             let value = value_text(attribute, text);
-            let argument = hash(&format!("{name}={value}"));
+            let argument = hash_text(&format!("{name}={value}"));
             self.arguments.insert(argument);
             if ACCOUNTS.split(' ').any(|account| account == name)
                 || name == "headers" && value.to_lowercase().contains("x-scope-orgid")
@@ -102,10 +102,13 @@ impl ComponentIdentity {
             };
             let target = target.trim_matches([' ', '\t', '\n', '{', '}', ']']);
             if !target.is_empty() {
-                self.targets.insert(hash(target));
+                self.targets.insert(hash_text(target));
                 let fixed = target.split('*').next().unwrap_or(target);
-                self.directories
-                    .extend(fixed.rsplit_once('/').map(|(directory, _)| hash(directory)));
+                self.directories.extend(
+                    fixed
+                        .rsplit_once('/')
+                        .map(|(directory, _)| hash_text(directory)),
+                );
             }
         }
     }
@@ -169,7 +172,7 @@ fn find_routes(label: &str, file: &Body, text: &str) -> BTreeSet<u64> {
                     .body
                     .attributes()
                     .filter(|attribute| attribute.name.text.starts_with("condition"));
-                routes.extend(conditions.map(|condition| hash(value_text(condition, text))));
+                routes.extend(conditions.map(|condition| hash_text(value_text(condition, text))));
             }
         }
     }
@@ -181,6 +184,6 @@ fn value_text<'a>(attribute: &Attribute, text: &'a str) -> &'a str {
     &text[span.start as usize..span.end as usize]
 }
 
-fn hash(text: &str) -> u64 {
+fn hash_text(text: &str) -> u64 {
     xxh64(text.as_bytes(), 0)
 }

@@ -98,11 +98,12 @@ enum SendOutcome {
 
 impl RemoteWriteEndpoint {
     pub(super) fn new(options: &ReplayOptions) -> Result<Self, CommandError> {
-        let named = |why| format!("{} {why}", options.url);
+        let named = |cause| format!("{} {cause}", options.url);
         let (url, mut arguments) = HttpClientArguments::default()
             .at(&options.url)
             .map_err(named)?;
         arguments.proxy_from_environment = true;
+
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("content-encoding", "snappy"),
@@ -116,6 +117,7 @@ impl RemoteWriteEndpoint {
             let tenant = tenant.map_err(|_| "the tenant is not a valid HTTP header value")?;
             headers.insert("x-scope-orgid", tenant);
         }
+
         Ok(Self {
             client: HttpClient::new(&arguments)?,
             url,
@@ -131,35 +133,41 @@ impl RemoteWriteEndpoint {
         mut series: Vec<TimeSeries>,
     ) -> Pin<Box<dyn Future<Output = Result<SampleCounts, EndpointError>> + '_>> {
         Box::pin(async move {
-            let mut account = SampleCounts::default();
+            let mut counts = SampleCounts::default();
             if series.is_empty() {
-                return Ok(account);
+                return Ok(counts);
             }
-            let samples = series.iter().map(samples).sum();
-            let (reason, words, is_kept) = match self.send(&series, samples).await? {
+
+            let samples = series.iter().map(count_samples).sum();
+            let (reason, message, stored_valid_items) = match self.send(&series, samples).await? {
                 SendOutcome::Taken => {
-                    account.taken = samples;
-                    return Ok(account);
+                    counts.taken = samples;
+                    return Ok(counts);
                 }
-                SendOutcome::TooLarge(words) => ("too_large", words, false),
-                SendOutcome::Refused(it) => {
-                    (it.reason, it.message, it.rest == ValidItemsOutcome::Stored)
-                }
+                SendOutcome::TooLarge(message) => ("too_large", message, false),
+                SendOutcome::Refused(rejection) => (
+                    rejection.reason,
+                    rejection.message,
+                    rejection.valid_items == ValidItemsOutcome::Stored,
+                ),
             };
-            if !is_kept && series.len() > 1 {
+
+            if !stored_valid_items && series.len() > 1 {
                 // The halves can be sent concurrently, because order only matters within a series.
                 let rest = series.split_off(series.len() / 2);
                 let (one, other) = tokio::try_join!(self.write(series), self.write(rest))?;
-                account.add(one);
-                account.add(other);
-                return Ok(account);
+                counts.add(one);
+                counts.add(other);
+                return Ok(counts);
             }
-            if !is_kept && let Some(rest) = series.first_mut().and_then(split_off_later) {
-                account.add(self.write(series).await?);
-                account.add(self.write(vec![rest]).await?);
-                return Ok(account);
+            if !stored_valid_items && let Some(rest) = series.first_mut().and_then(split_off_later)
+            {
+                counts.add(self.write(series).await?);
+                counts.add(self.write(vec![rest]).await?);
+                return Ok(counts);
             }
-            let (samples, among) = if is_kept && samples > 1 {
+
+            let (samples, among) = if stored_valid_items && samples > 1 {
                 (0, samples)
             } else {
                 (samples, 0)
@@ -167,13 +175,13 @@ impl RemoteWriteEndpoint {
             let refusal = RejectedSamples {
                 samples,
                 among,
-                words,
+                words: message,
             };
             // A request with only exemplars has no samples to count.
             if refusal.samples + refusal.among > 0 {
-                account.refused.insert(reason, refusal);
+                counts.refused.insert(reason, refusal);
             }
-            Ok(account)
+            Ok(counts)
         })
     }
 
@@ -184,27 +192,29 @@ impl RemoteWriteEndpoint {
             metadata: Vec::new(),
         };
         let plain = request.encode_to_vec();
-        let (mut body, mut has_exemplars) = (Codec::Snappy.compress(&plain), true);
-        let _free = self.free.acquire().await;
+        let mut body = Codec::Snappy.compress(&plain);
+        let mut has_exemplars = true;
+        let _permit = self.free.acquire().await;
         let mut backoff = BACKOFF;
         loop {
-            let answer = self.client.post_whole(
+            let response = self.client.post_whole(
                 &self.url,
                 &self.headers,
                 body.clone(),
                 TIMEOUT,
                 RESPONSE_BYTES_MAX,
             );
-            let (after, why) = match answer.await {
+            let (after, cause) = match response.await {
                 Err(error) => (None, error.to_string()),
-                Ok(answer) => {
-                    let (head, response_body) = answer.into_parts();
+                Ok(response) => {
+                    let (head, response_body) = response.into_parts();
                     if head.status == StatusCode::NOT_FOUND {
                         return Err(
                             self.rejection_error("404 Not Found; check the remote write path")
                         );
                     }
-                    let answer = WriteResponse {
+
+                    let response = WriteResponse {
                         sent: Version::V1,
                         items,
                         status: head.status,
@@ -212,7 +222,7 @@ impl RemoteWriteEndpoint {
                         body: response_body,
                         retries_429: true,
                     };
-                    match answer.classify() {
+                    match response.classify() {
                         ResponseClass::UnknownMessage { message } => {
                             return Err(self.rejection_error(&message));
                         }
@@ -239,7 +249,7 @@ impl RemoteWriteEndpoint {
                             DeliveryVerdict::Refused(mut refused) => {
                                 if !has_exemplars {
                                     // The first request has stored the valid samples.
-                                    refused.rest = ValidItemsOutcome::Stored;
+                                    refused.valid_items = ValidItemsOutcome::Stored;
                                 }
                                 return Ok(SendOutcome::Refused(refused));
                             }
@@ -256,7 +266,7 @@ impl RemoteWriteEndpoint {
                 }
             };
             let wait = after.unwrap_or_else(|| backoff.next_delay());
-            print_notice(&format!("{}: {why}; retrying in {wait:.1?}", self.url));
+            print_notice(&format!("{}: {cause}; retrying in {wait:.1?}", self.url));
             tokio::time::sleep(wait).await;
         }
     }
@@ -270,7 +280,7 @@ impl RemoteWriteEndpoint {
 }
 
 /// Counts the float and histogram samples of a series.
-fn samples(series: &TimeSeries) -> u64 {
+fn count_samples(series: &TimeSeries) -> u64 {
     (series.samples.len() + series.histograms.len()) as u64
 }
 

@@ -29,47 +29,52 @@ pub(super) enum WalRecord {
 /// Decodes a record. Returns `None` if it is truncated.
 pub(super) fn read(record: &[u8]) -> Option<WalRecord> {
     let (kind, rest) = record.split_first()?;
-    let mut from = RecordReader(rest);
+    let mut reader = RecordReader(rest);
     Some(match kind {
-        1 => WalRecord::Series(from.all(|from| {
-            let number = from.long()?;
-            Some((number, from.labels()?))
+        1 => WalRecord::Series(reader.all(|reader| {
+            let number = reader.long()?;
+            Some((number, reader.labels()?))
         })?),
-        2 => WalRecord::Samples(from.timed(|from, timestamp| {
+        2 => WalRecord::Samples(reader.timed(|reader, timestamp| {
             Some(Sample {
-                value: from.float()?,
+                value: reader.float()?,
                 timestamp,
                 start_timestamp: 0,
             })
         })?),
-        4 => WalRecord::Exemplars(from.timed(|from, timestamp| {
-            let (value, labels) = (from.float()?, from.labels()?);
+        4 => WalRecord::Exemplars(reader.timed(|reader, timestamp| {
+            let value = reader.float()?;
+            let labels = reader.labels()?;
             Some(Exemplar {
                 labels,
                 value,
                 timestamp,
             })
         })?),
-        7 | 9 => WalRecord::Histograms(from.timed(|from, at| from.histogram(at, false))?),
-        8 | 10 => WalRecord::Histograms(from.timed(|from, at| from.histogram(at, true))?),
+        7 | 9 => WalRecord::Histograms(
+            reader.timed(|reader, timestamp| reader.histogram(timestamp, false))?,
+        ),
+        8 | 10 => WalRecord::Histograms(
+            reader.timed(|reader, timestamp| reader.histogram(timestamp, true))?,
+        ),
         3 | 5 | 6 => WalRecord::Other,
-        11 => WalRecord::Samples(from.started(|from, timestamp, start_timestamp| {
+        11 => WalRecord::Samples(reader.started(|reader, timestamp, start_timestamp| {
             Some(Sample {
-                value: from.float()?,
+                value: reader.float()?,
                 timestamp,
                 start_timestamp,
             })
         })?),
-        12 => WalRecord::Histograms(from.started(|from, at, start_timestamp| {
+        12 => WalRecord::Histograms(reader.started(|reader, timestamp, start_timestamp| {
             Some(Histogram {
                 start_timestamp,
-                ..from.histogram(at, false)?
+                ..reader.histogram(timestamp, false)?
             })
         })?),
-        13 => WalRecord::Histograms(from.started(|from, at, start_timestamp| {
+        13 => WalRecord::Histograms(reader.started(|reader, timestamp, start_timestamp| {
             Some(Histogram {
                 start_timestamp,
-                ..from.histogram(at, true)?
+                ..reader.histogram(timestamp, true)?
             })
         })?),
         kind => WalRecord::Unknown(*kind),
@@ -139,7 +144,8 @@ impl RecordReader<'_> {
 
     fn labels(&mut self) -> Option<Vec<Label>> {
         self.list(|from| {
-            let (name, value) = (from.text()?, from.text()?);
+            let name = from.text()?;
+            let value = from.text()?;
             Some(Label { name, value })
         })
     }
@@ -153,12 +159,11 @@ impl RecordReader<'_> {
         if self.0.is_empty() {
             return Some(Vec::new());
         }
-        let (mut number, time, start) = (
-            self.signed()?.cast_unsigned(),
-            self.signed()?,
-            self.signed()?,
-        );
-        let (mut began, mut values) = (start, vec![(number, read(self, time, start)?)]);
+        let mut number = self.signed()?.cast_unsigned();
+        let time = self.signed()?;
+        let start = self.signed()?;
+        let mut began = start;
+        let mut values = vec![(number, read(self, time, start)?)];
         while !self.0.is_empty() {
             number = number.wrapping_add_signed(self.signed()?);
             let time = time.wrapping_add(self.signed()?);
@@ -181,7 +186,8 @@ impl RecordReader<'_> {
         if self.0.is_empty() {
             return Some(Vec::new());
         }
-        let (number, time) = (self.long()?, self.long()?.cast_signed());
+        let number = self.long()?;
+        let time = self.long()?.cast_signed();
         self.all(|from| {
             let number = number.wrapping_add_signed(from.signed()?);
             let time = time.wrapping_add(from.signed()?);
@@ -190,14 +196,14 @@ impl RecordReader<'_> {
     }
 
     fn histogram(&mut self, timestamp: i64, has_floats: bool) -> Option<Histogram> {
-        let mut found = Histogram {
+        let mut histogram = Histogram {
             reset_hint: i32::from(self.byte()?),
             schema: i32::try_from(self.signed()?).ok()?,
             zero_threshold: self.float()?,
             timestamp,
             ..Histogram::default()
         };
-        (found.zero_count, found.count) = if has_floats {
+        (histogram.zero_count, histogram.count) = if has_floats {
             (
                 Some(ZeroCount::Float(self.float()?)),
                 Some(Count::Float(self.float()?)),
@@ -208,20 +214,21 @@ impl RecordReader<'_> {
                 Some(Count::Int(self.unsigned()?)),
             )
         };
-        found.sum = self.float()?;
-        found.positive_spans = self.list(Self::span)?;
-        found.negative_spans = self.list(Self::span)?;
+        histogram.sum = self.float()?;
+
+        histogram.positive_spans = self.list(Self::span)?;
+        histogram.negative_spans = self.list(Self::span)?;
         if has_floats {
-            found.positive_counts = self.list(Self::float)?;
-            found.negative_counts = self.list(Self::float)?;
+            histogram.positive_counts = self.list(Self::float)?;
+            histogram.negative_counts = self.list(Self::float)?;
         } else {
-            found.positive_deltas = self.list(Self::signed)?;
-            found.negative_deltas = self.list(Self::signed)?;
+            histogram.positive_deltas = self.list(Self::signed)?;
+            histogram.negative_deltas = self.list(Self::signed)?;
         }
-        if found.schema == CUSTOM_BUCKETS {
-            found.custom_values = self.list(Self::float)?;
+        if histogram.schema == CUSTOM_BUCKETS {
+            histogram.custom_values = self.list(Self::float)?;
         }
-        Some(found)
+        Some(histogram)
     }
 
     fn span(&mut self) -> Option<BucketSpan> {

@@ -30,33 +30,33 @@ const RECORD_BYTES_MAX: usize = 256 << 20;
 ///
 /// # Errors
 /// Fails if the directory is unreadable or contains no segments.
-pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    let inside = folder.join("wal");
-    let folder = if inside.is_dir() { &inside } else { folder };
-    let checkpoints = numbered(folder, "checkpoint.")?;
+pub(super) fn list_files(directory: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    let inside = directory.join("wal");
+    let directory = if inside.is_dir() { &inside } else { directory };
+    let checkpoints = numbered_entries(directory, "checkpoint.")?;
     let mut files = Vec::new();
     let mut next = 0;
     if let Some((number, checkpoint)) = checkpoints.last() {
-        files.extend(numbered(checkpoint, "")?);
+        files.extend(numbered_entries(checkpoint, "")?);
         next = number + 1;
     }
     files.extend(
-        numbered(folder, "")?
+        numbered_entries(directory, "")?
             .into_iter()
             .filter(|(number, _)| *number >= next),
     );
     if files.is_empty() {
-        Err(format!("no WAL segments found in {}", folder.display()).into())
+        Err(format!("no WAL segments found in {}", directory.display()).into())
     } else {
         Ok(files.into_iter().map(|(_, path)| path).collect())
     }
 }
 
 /// Lists the directory entries named `prefix` plus a number, in numeric order.
-fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, CommandError> {
-    let failed = |error: io::Error| format!("cannot read {}: {error}", folder.display());
+fn numbered_entries(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, CommandError> {
+    let failed = |error: io::Error| format!("cannot read {}: {error}", directory.display());
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed)? {
+    for entry in fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_prefix(prefix)?.parse().ok());
@@ -76,8 +76,9 @@ pub(super) struct SegmentRecords<'f> {
 }
 
 impl<'f> SegmentRecords<'f> {
-    pub(super) fn of(file: &'f [u8]) -> Self {
-        let (at, record) = (0, None);
+    pub(super) fn new(file: &'f [u8]) -> Self {
+        let at = 0;
+        let record = None;
         Self { file, at, record }
     }
 
@@ -93,7 +94,7 @@ impl<'f> SegmentRecords<'f> {
         };
         record.extend_from_slice(part);
         match self.record.take_if(|_| matches!(kind, FULL | LAST)) {
-            Some(whole) => unpack(header, whole).map(Some).ok_or(()),
+            Some(whole) => decompress_record(header, whole).map(Some).ok_or(()),
             None => Ok(None),
         }
     }
@@ -105,7 +106,8 @@ impl Iterator for SegmentRecords<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let file = self.file;
         while self.at < file.len() {
-            let (at, left) = (self.at, PAGE_BYTES - self.at % PAGE_BYTES);
+            let at = self.at;
+            let left = PAGE_BYTES - self.at % PAGE_BYTES;
             let header = file[at];
             if header & KIND == 0 || left < HEADER_BYTES {
                 self.at += left;
@@ -133,7 +135,7 @@ impl Iterator for SegmentRecords<'_> {
     }
 }
 
-fn unpack(header: u8, record: Vec<u8>) -> Option<Vec<u8>> {
+fn decompress_record(header: u8, record: Vec<u8>) -> Option<Vec<u8>> {
     if header & SNAPPY != 0 {
         let length = snap::raw::decompress_len(&record).ok()?;
         let fits = length <= RECORD_BYTES_MAX;

@@ -19,7 +19,7 @@ use protos::prometheus::messages::{
 use super::*;
 use crate::cli::{Cli, Command};
 
-fn segment() -> Vec<u8> {
+fn sample_segment() -> Vec<u8> {
     let mut bytes = Vec::new();
     let packed = &include_bytes!("segment.gz")[..];
     flate2::read::GzDecoder::new(packed)
@@ -28,9 +28,9 @@ fn segment() -> Vec<u8> {
     bytes
 }
 
-fn options(folder: &Path, more: &[&str]) -> ReplayOptions {
-    let folder = folder.to_str().unwrap();
-    let arguments = ["corten", "replay", folder]
+fn parse_options(directory: &Path, more: &[&str]) -> ReplayOptions {
+    let directory = directory.to_str().unwrap();
+    let arguments = ["corten", "replay", directory]
         .into_iter()
         .chain(more.iter().copied());
     match Cli::parse_from(arguments).command {
@@ -44,11 +44,12 @@ type AcceptedRequests = Arc<Mutex<Vec<WriteRequest>>>;
 
 /// Starts a mock backend that fails the first request. Like Prometheus, it then rejects any request
 /// with a sample that is not newer than `newest` and all previously accepted samples.
-async fn backend(mut newest: i64) -> (String, AcceptedRequests) {
-    let taken = AcceptedRequests::default();
-    let (kept, mut is_away) = (taken.clone(), true);
-    let answer = move |body: Bytes| {
-        if std::mem::take(&mut is_away) {
+async fn start_backend(mut newest: i64) -> (String, AcceptedRequests) {
+    let accepted = AcceptedRequests::default();
+    let recorded = accepted.clone();
+    let mut is_down = true;
+    let respond = move |body: Bytes| {
+        if std::mem::take(&mut is_down) {
             return (StatusCode::SERVICE_UNAVAILABLE, "");
         }
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
@@ -59,41 +60,47 @@ async fn backend(mut newest: i64) -> (String, AcceptedRequests) {
             return (StatusCode::BAD_REQUEST, "out of order sample\n");
         }
         newest = times.into_iter().max().unwrap_or(newest);
-        kept.lock().unwrap().push(request);
+        recorded.lock().unwrap().push(request);
         (StatusCode::NO_CONTENT, "")
     };
-    let answer = Arc::new(Mutex::new(answer));
+
+    let respond = Arc::new(Mutex::new(respond));
     let router = Router::new().route(
         "/push",
-        post(async move |body: Bytes| (answer.lock().unwrap())(body)),
+        post(async move |body: Bytes| (respond.lock().unwrap())(body)),
     );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/push", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, router).await });
-    (url, taken)
+    (url, accepted)
 }
 
 const START_MILLIS: i64 = 1_767_312_000_000;
 
 #[tokio::test]
 async fn replays_only_samples_missing_from_backend() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("wal");
-    std::fs::create_dir(&log).unwrap();
-    std::fs::write(log.join("00000000"), segment()).unwrap();
-    let (url, taken) = backend(START_MILLIS + 1049).await;
+    let directory = tempfile::tempdir().unwrap();
+    let wal = directory.path().join("wal");
+    std::fs::create_dir(&wal).unwrap();
+    std::fs::write(wal.join("00000000"), sample_segment()).unwrap();
+
+    let (url, accepted) = start_backend(START_MILLIS + 1049).await;
     let flags = [
         url.as_str(),
         "--since=1767312000.999",
         "--label=job=other",
         "--label=cluster=eu",
     ];
-    let sent = send(&options(folder.path(), &flags)).await.unwrap();
+
+    let sent = replay_segments(&parse_options(directory.path(), &flags))
+        .await
+        .unwrap();
     assert_eq!((sent.account.taken, sent.unknown), (4950, 0));
     assert_eq!(sent.account.refused["out_of_order"].samples, 50);
     assert_eq!(sent.newest, START_MILLIS + 5999);
-    let taken = taken.lock().unwrap();
-    let samples = taken.iter().flat_map(|request| &request.timeseries);
+
+    let accepted = accepted.lock().unwrap();
+    let samples = accepted.iter().flat_map(|request| &request.timeseries);
     let samples: Vec<_> = samples.flat_map(|series| &series.samples).collect();
     assert_eq!(samples.len(), 4950);
     for (sample, number) in samples.iter().zip(1050_i32..) {
@@ -102,7 +109,8 @@ async fn replays_only_samples_missing_from_backend() {
             (START_MILLIS + i64::from(number), f64::from(number) / 2.0)
         );
     }
-    let labels = &taken[0].timeseries[0].labels;
+
+    let labels = &accepted[0].timeseries[0].labels;
     let labels = labels.iter().map(|label| (&*label.name, &*label.value));
     assert_eq!(
         labels.collect::<Vec<_>>(),
@@ -159,9 +167,9 @@ fn decodes_samples_with_start_timestamps() {
 
 #[tokio::test]
 async fn decodes_histograms() {
-    let segment = segment();
+    let segment = sample_segment();
     let records =
-        SegmentRecords::of(&segment).map(|record| record::read(&record.unwrap()).unwrap());
+        SegmentRecords::new(&segment).map(|record| record::read(&record.unwrap()).unwrap());
     let histograms = records.filter_map(|record| match record {
         WalRecord::Histograms(histograms) => Some(histograms),
         _ => None,
@@ -170,6 +178,7 @@ async fn decodes_histograms() {
     let [(2, whole), (3, float)] = &histograms[..] else {
         panic!("{histograms:?}");
     };
+
     assert_eq!(
         (whole.count, whole.zero_count),
         (Some(Count::Int(9)), Some(ZeroCount::Int(2)))
@@ -193,29 +202,29 @@ async fn decodes_histograms() {
 
 #[test]
 fn corruption_skips_rest_of_page() {
-    let whole = segment();
+    let whole = sample_segment();
     let read = |bytes: &[u8]| {
         let (records, damage): (Vec<_>, Vec<_>) =
-            SegmentRecords::of(bytes).partition(Result::is_ok);
+            SegmentRecords::new(bytes).partition(Result::is_ok);
         (records.len(), damage)
     };
     assert_eq!(read(&whole), (15, Vec::new()));
     // The last record is torn.
     assert!(read(&whole[..20_000]).1.is_empty());
-    let mut damaged = whole;
-    damaged[10_000] ^= 1;
-    let (count, damage) = read(&damaged);
+    let mut corrupt = whole;
+    corrupt[10_000] ^= 1;
+    let (count, damage) = read(&corrupt);
     assert!(matches!(damage[..], [Err(at)] if at < 10_000), "{damage:?}");
-    let (before, _) = read(&damaged[..10_000]);
+    let (before, _) = read(&corrupt[..10_000]);
     assert!(before < count && count < 15, "{before} {count}");
 }
 
 #[test]
 fn segments_are_read_in_order_from_last_checkpoint() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
     assert!(
-        segments::files(path)
+        segments::list_files(path)
             .unwrap_err()
             .to_string()
             .contains("no WAL segments")
@@ -227,7 +236,7 @@ fn segments_are_read_in_order_from_last_checkpoint() {
         std::fs::create_dir(path.join(checkpoint)).unwrap();
         std::fs::write(path.join(checkpoint).join("00000000"), "").unwrap();
     }
-    let found = segments::files(path).unwrap();
+    let found = segments::list_files(path).unwrap();
     let expected = ["checkpoint.00000003/00000000", "00000004", "00000010"];
     assert_eq!(found, expected.map(|name| path.join(name)));
 }

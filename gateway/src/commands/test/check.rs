@@ -11,11 +11,11 @@ use syntax::{Object, Value};
 use super::{
     super::{
         diff::{self, DiffLine},
-        ottl::{print, write_hunks},
+        ottl::{format_request, write_hunks},
     },
     file::ExpectedOutput,
     harness::TestHarness,
-    runner::strings,
+    runner::expect_strings,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
@@ -47,16 +47,17 @@ pub(super) async fn check_output(
     });
     let error = match data {
         Some(expected) if harness.has_targets(from, &expected) => {
-            targets(&expected, &harness.targets(from).await?)
+            diff_targets(&expected, &harness.targets(from).await?)
         }
         data => {
-            let expected = data.as_deref().map(strings).transpose();
-            let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
-            let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
+            let expected = data.as_deref().map(expect_strings).transpose();
+            let expected = expected.map_err(|cause| format!("output from {from}: {cause}"))?;
+            let mut error =
+                check_batches(output, expected.as_deref(), &harness.output(from).await?)?;
             if let Some(error) = &mut error
                 && harness.output(from).await?.is_empty()
             {
-                error.push_str(&trace(&harness.taken().await));
+                error.push_str(&describe_recipients(&harness.taken().await));
             }
             harness.clear_output(from);
             error
@@ -66,102 +67,115 @@ pub(super) async fn check_output(
 }
 
 /// Lists the components that received data, to help locate missing output.
-fn trace(taken: &[(Arc<str>, u64)]) -> String {
-    let taken = taken.iter().map(|(id, items)| format!("{id} {items}"));
-    match taken.collect::<Vec<_>>().join(", ") {
-        taken if taken.is_empty() => "\nno component received any data".to_owned(),
-        taken => format!("\nno output; items received per component: {taken}"),
+fn describe_recipients(received: &[(Arc<str>, u64)]) -> String {
+    let received = received.iter().map(|(id, items)| format!("{id} {items}"));
+    match received.collect::<Vec<_>>().join(", ") {
+        received if received.is_empty() => "\nno component received any data".to_owned(),
+        received => format!("\nno output; items received per component: {received}"),
     }
 }
 
 // === Telemetry ===
 
-fn batches(
+fn check_batches(
     output: &ExpectedOutput,
     expected: Option<&[String]>,
     actual: &[Batch],
 ) -> Result<Option<String>, CommandError> {
     let tenant = output.tenant.as_deref().map(Tenant::new).transpose();
     let tenant = tenant.map_err(|error| format!("output from {}: {error}", output.from))?;
-    let is_wanted = |batch: &&Batch| tenant.as_ref().is_none_or(|it| *it == batch.context.tenant);
+    let is_wanted = |batch: &&Batch| {
+        tenant
+            .as_ref()
+            .is_none_or(|tenant| *tenant == batch.context.tenant)
+    };
     let actual = actual.iter().filter(is_wanted);
     let actual: Vec<Payload> = actual.map(|batch| batch.payload.clone()).collect();
+
     let mut error: Vec<String> = Vec::new();
     if let Some(expected) = expected {
         error.extend(match text::compare(expected, &actual)? {
             OutputComparison::Items {
                 expected,
                 came: actual,
-            } => items(&expected, &actual),
+            } => diff_items(&expected, &actual),
             OutputComparison::Request {
                 signal,
                 expected,
                 came: actual,
-            } => requests(signal, &expected, &actual)?,
+            } => diff_requests(signal, &expected, &actual)?,
         });
     }
+
     let all: Vec<String> = actual
         .iter()
-        .flat_map(|payload| text::items(payload, DisplayedFields::ALL))
+        .flat_map(|payload| text::format_items(payload, DisplayedFields::ALL))
         .collect();
-    let count = actual.iter().map(count).sum::<u64>();
+    let count = actual.iter().map(count_payload).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
         error.push(format!(
             "expected {expected} items, got {count}{}",
-            list(&all)
+            list_items(&all)
         ));
     }
+
     for part in &output.contains {
         if !all.iter().any(|item| item.contains(&**part)) {
-            error.push(format!("no item contains {part:?}{}", list(&all)));
+            error.push(format!("no item contains {part:?}{}", list_items(&all)));
         }
     }
     for part in &output.lacks {
         if let Some(item) = all.iter().find(|item| item.contains(&**part)) {
-            error.push(format!("an item contains {part:?}\n  {}", short(item)));
+            error.push(format!(
+                "an item contains {part:?}\n  {}",
+                truncate_item(item)
+            ));
         }
     }
     for condition in &output.conditions {
-        error.extend(unmet(condition, &actual)?);
+        error.extend(check_condition(condition, &actual)?);
     }
     Ok(Some(error.join("\n")).filter(|error| !error.is_empty()))
 }
 
-fn count(payload: &Payload) -> u64 {
+fn count_payload(payload: &Payload) -> u64 {
     match payload {
         // Payloads read from the WAL carry no item count.
-        Payload::Prometheus(_) => text::items(payload, DisplayedFields::ALL).len() as u64,
+        Payload::Prometheus(_) => text::format_items(payload, DisplayedFields::ALL).len() as u64,
         other => other.items(),
     }
 }
 
 /// Returns a failure message if an item does not meet the condition.
-fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, CommandError> {
+fn check_condition(condition: &str, actual: &[Payload]) -> Result<Option<String>, CommandError> {
     for payload in actual {
         let Ok(otlp) = payload.otlp() else {
             return Err(
                 "conditions apply only to OTLP; use contains and lacks for this component".into(),
             );
         };
-        let (signal, body) = (otlp.signal(), otlp.bytes()?);
-        let read = ConditionSequence::infer(signal, &[condition], pattern);
-        let read = read.map_err(|error| {
+        let signal = otlp.signal();
+        let body = otlp.bytes()?;
+        let conditions = ConditionSequence::infer(signal, &[condition], pattern);
+        let conditions = conditions.map_err(|error| {
             let error: Vec<String> = error.iter().map(ToString::to_string).collect();
             error.join("\n")
         })?;
+
         let mut failure = None;
-        let mut note = |_: &str, why: &EvalError| {
-            failure.get_or_insert_with(|| why.to_string());
+        let mut record_failure = |_: &str, cause: &EvalError| {
+            failure.get_or_insert_with(|| cause.to_string());
         };
-        let filter = ConditionFilter::new(signal, ErrorMode::Ignore, read);
-        let rest = filter.remove(&body, &ClientInfo::default(), &mut note);
+        let filter = ConditionFilter::new(signal, ErrorMode::Ignore, conditions);
+        let rest = filter.remove(&body, &ClientInfo::default(), &mut record_failure);
         let rest = rest?;
         let rest = rest.map_or(body, Bytes::from);
+
         if count_items(signal, &rest) > 0 {
-            let why = failure.map_or(String::new(), |why| format!(" ({why})"));
-            let shown = print(signal, &rest)?.replace('\n', "\n  ");
+            let cause = failure.map_or(String::new(), |cause| format!(" ({cause})"));
+            let shown = format_request(signal, &rest)?.replace('\n', "\n  ");
             return Ok(Some(format!(
-                "an item does not meet {condition}{why}\n  {shown}"
+                "an item does not meet {condition}{cause}\n  {shown}"
             )));
         }
     }
@@ -169,11 +183,11 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, CommandE
 }
 
 /// Lists the first items for a failure message.
-fn list(items: &[String]) -> String {
+fn list_items(items: &[String]) -> String {
     let mut text = String::new();
     for item in items.iter().take(ITEMS_MAX) {
         // Writing to a `String` cannot fail.
-        let _ = write!(text, "\n  {}", short(item));
+        let _ = write!(text, "\n  {}", truncate_item(item));
     }
     let more = items.len().saturating_sub(ITEMS_MAX);
     if more > 0 {
@@ -182,7 +196,7 @@ fn list(items: &[String]) -> String {
     text
 }
 
-fn short(item: &str) -> String {
+fn truncate_item(item: &str) -> String {
     match item.char_indices().nth(COLUMNS_MAX) {
         Some((end, _)) => format!("{}...", &item[..end]),
         None => item.to_owned(),
@@ -193,12 +207,13 @@ fn short(item: &str) -> String {
 
 const LEGEND: &str = "- expected, + actual";
 
-fn requests(
+fn diff_requests(
     signal: Signal,
     expected: &[u8],
     actual: &[u8],
 ) -> Result<Option<String>, CommandError> {
-    let (expected, actual) = (print(signal, expected)?, print(signal, actual)?);
+    let expected = format_request(signal, expected)?;
+    let actual = format_request(signal, actual)?;
     if expected == actual {
         return Ok(None);
     }
@@ -209,35 +224,37 @@ fn requests(
 
 /// Lists the items that appear on only one side, pairs each with its closest match, and underlines
 /// the differences.
-fn items(expected: &[String], actual: &[String]) -> Option<String> {
-    let mut rest: Vec<&String> = actual.iter().collect();
+fn diff_items(expected: &[String], actual: &[String]) -> Option<String> {
+    let mut unexpected: Vec<&String> = actual.iter().collect();
     let mut missing = Vec::new();
     for item in expected {
-        match rest.iter().position(|other| *other == item) {
-            Some(at) => drop(rest.remove(at)),
+        match unexpected.iter().position(|other| *other == item) {
+            Some(at) => drop(unexpected.remove(at)),
             None => missing.push(item),
         }
     }
-    if missing.is_empty() && rest.is_empty() {
+    if missing.is_empty() && unexpected.is_empty() {
         return None;
     }
+
     let same = expected.len() - missing.len();
     let mut text = LEGEND.to_owned();
     for item in missing {
         let _ = write!(text, "\n  - {item}");
-        let words: HashSet<&str> = words(item).collect();
-        let alike = rest.iter().enumerate();
-        let alike = alike.map(|(at, other)| (similarity(item, &words, other), at));
-        let Some((letters, at)) = alike.max() else {
+        let tokens: HashSet<&str> = split_tokens(item).collect();
+        let scored = unexpected.iter().enumerate();
+        let scored = scored.map(|(at, other)| (common_characters(item, &tokens, other), at));
+        let Some((common, at)) = scored.max() else {
             continue;
         };
-        if letters * 2 < item.chars().count() {
+        if common * 2 < item.chars().count() {
             continue;
         }
-        let other = rest.remove(at);
-        let _ = write!(text, "\n  + {other}\n    {}", marks(item, other));
+        let other = unexpected.remove(at);
+        let _ = write!(text, "\n  + {other}\n    {}", mark_differences(item, other));
     }
-    for item in rest {
+
+    for item in unexpected {
         let _ = write!(text, "\n  + {item}");
     }
     if same > 0 {
@@ -247,25 +264,29 @@ fn items(expected: &[String], actual: &[String]) -> Option<String> {
 }
 
 /// Splits an item into tokens, such as labels, that include their delimiter.
-fn words(item: &str) -> impl Iterator<Item = &str> {
+fn split_tokens(item: &str) -> impl Iterator<Item = &str> {
     item.split_inclusive([' ', ',', '{'])
 }
 
 /// Returns the number of characters that two items have in common.
-fn similarity(item: &str, words: &HashSet<&str>, other: &str) -> usize {
-    let (front, back) = shared(item, other);
-    let same = self::words(other).filter(|word| words.contains(word));
+fn common_characters(item: &str, tokens: &HashSet<&str>, other: &str) -> usize {
+    let (front, back) = common_affixes(item, other);
+    let same = split_tokens(other).filter(|word| tokens.contains(word));
     (front + back).max(same.map(|word| word.chars().count()).sum())
 }
 
 /// Returns a line of carets under the parts of `item` that differ from `expected`.
-fn marks(expected: &str, item: &str) -> String {
+fn mark_differences(expected: &str, item: &str) -> String {
     let lines = |text: &str| {
         let text = text.replace('\n', " ");
-        words(&text).collect::<Vec<_>>().join("\n")
+        split_tokens(&text).collect::<Vec<_>>().join("\n")
     };
-    let (expected, item) = (lines(expected), lines(item));
-    let (mut marks, mut missing, mut gap) = (String::new(), None, 0);
+    let expected = lines(expected);
+    let item = lines(item);
+
+    let mut marks = String::new();
+    let mut missing = None;
+    let mut gap = 0;
     for line in diff::lines(&expected, &item) {
         match line {
             DiffLine::Both(word) => {
@@ -279,7 +300,7 @@ fn marks(expected: &str, item: &str) -> String {
             DiffLine::New(word) => {
                 let old = missing.take().unwrap_or_default();
                 let all = word.chars().count();
-                let (front, back) = match shared(old, word) {
+                let (front, back) = match common_affixes(old, word) {
                     (front, back) if (front + back) * 2 >= old.chars().count() => (front, back),
                     _ => (0, 0),
                 };
@@ -290,6 +311,7 @@ fn marks(expected: &str, item: &str) -> String {
             }
         }
     }
+
     if !marks.contains('^') {
         marks.truncate(gap);
         marks.push('^');
@@ -298,8 +320,9 @@ fn marks(expected: &str, item: &str) -> String {
 }
 
 /// Returns the lengths of the common prefix and the non-overlapping common suffix.
-fn shared(one: &str, other: &str) -> (usize, usize) {
-    let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
+fn common_affixes(one: &str, other: &str) -> (usize, usize) {
+    let one: Vec<char> = one.chars().collect();
+    let other: Vec<char> = other.chars().collect();
     let same = one
         .iter()
         .zip(&other)
@@ -311,7 +334,7 @@ fn shared(one: &str, other: &str) -> (usize, usize) {
 
 // === Targets ===
 
-fn targets(expected: &[Value], actual: &[Object]) -> Option<String> {
+fn diff_targets(expected: &[Value], actual: &[Object]) -> Option<String> {
     let expected: Vec<Object> = expected.iter().filter_map(Value::as_object).collect();
     let names_meta = expected
         .iter()
@@ -329,7 +352,7 @@ fn targets(expected: &[Value], actual: &[Object]) -> Option<String> {
     };
     let expected: Vec<String> = expected.iter().map(write).collect();
     let actual: Vec<String> = actual.iter().map(write).collect();
-    items(&expected, &actual)
+    diff_items(&expected, &actual)
 }
 
 #[cfg(test)]
@@ -338,8 +361,9 @@ mod tests {
 
     fn difference(expected: &[&str], actual: &[&str]) -> Option<String> {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let (expected, actual): (Vec<String>, Vec<String>) = (own(expected), own(actual));
-        items(&expected, &actual)
+        let expected: Vec<String> = own(expected);
+        let actual: Vec<String> = own(actual);
+        diff_items(&expected, &actual)
     }
 
     #[test]
@@ -375,8 +399,8 @@ mod tests {
 
     #[test]
     fn common_prefix_and_suffix_do_not_overlap() {
-        assert_eq!(shared("aaa", "aa"), (2, 0));
-        assert_eq!(shared("abc", "axc"), (1, 1));
-        assert_eq!(shared("", "x"), (0, 0));
+        assert_eq!(common_affixes("aaa", "aa"), (2, 0));
+        assert_eq!(common_affixes("abc", "axc"), (1, 1));
+        assert_eq!(common_affixes("", "x"), (0, 0));
     }
 }

@@ -119,36 +119,39 @@ impl TestFile {
     }
 
     fn parse(source: SourceFile) -> Result<Self, CommandError> {
-        let (file, mut found) = syntax::parse(&source);
-        if found.has_errors() {
-            return Err(found.render().into());
+        let (file, mut diagnostics) = syntax::parse(&source);
+        if diagnostics.has_errors() {
+            return Err(diagnostics.render().into());
         }
+
         let library = standard_library();
         let evaluator = Evaluator::new(&source, &EmptyScope, &library);
-        let (mut config, mut tests) = (None, Vec::new());
+        let mut config = None;
+        let mut tests = Vec::new();
         let mut environment = BTreeMap::new();
-        let (mut rest, mut has_components) = (source.text().as_bytes().to_vec(), false);
+        let mut rest = source.text().as_bytes().to_vec();
+        let mut has_components = false;
         for statement in &file.body.statements {
             match statement {
                 Statement::Attribute(attribute) if attribute.name.text == "config" => {
-                    match value(&source, &evaluator, attribute) {
+                    match evaluate_attribute(&source, &evaluator, attribute) {
                         Ok(path) => config = Some(path),
-                        Err(error) => found.push(error),
+                        Err(error) => diagnostics.push(error),
                     }
                 }
                 Statement::Attribute(attribute) if attribute.name.text == "environment" => {
-                    match value(&source, &evaluator, attribute) {
+                    match evaluate_attribute(&source, &evaluator, attribute) {
                         Ok(variables) => environment = variables,
-                        Err(error) => found.push(error),
+                        Err(error) => diagnostics.push(error),
                     }
                 }
                 Statement::Attribute(attribute) => {
                     let message = "only config and environment are allowed as top-level attributes";
-                    found.push(Diagnostic::error(&source, attribute.name.span, message));
+                    diagnostics.push(Diagnostic::error(&source, attribute.name.span, message));
                 }
                 Statement::Block(block) if block.name.dotted() == "test" => {
                     let (test, error) = syntax::decode::<TestCase>(block, &evaluator);
-                    found.extend(error);
+                    diagnostics.extend(error);
                     let line = source.line_of(block.span.start);
                     tests.extend(test.map(|test| (line, test)));
                 }
@@ -157,21 +160,23 @@ impl TestFile {
                     continue;
                 }
             }
-            blank(&mut rest, statement.span());
+            blank_out(&mut rest, statement.span());
         }
+
         for (_, test) in &mut tests {
             let own = std::mem::replace(&mut test.environment, environment.clone());
             test.environment.extend(own);
         }
-        report_duplicate_names(&source, &tests, &mut found);
-        if tests.is_empty() && !found.has_errors() {
+        report_duplicate_names(&source, &tests, &mut diagnostics);
+        if tests.is_empty() && !diagnostics.has_errors() {
             let message = "this file contains no test block";
-            found.push(Diagnostic::error(&source, Span::default(), message));
+            diagnostics.push(Diagnostic::error(&source, Span::default(), message));
         }
-        if found.has_errors() {
-            found.sort();
-            return Err(found.render().into());
+        if diagnostics.has_errors() {
+            diagnostics.sort();
+            return Err(diagnostics.render().into());
         }
+
         let rest = String::from_utf8_lossy(&rest).into_owned();
         Ok(Self {
             components: has_components.then(|| SourceFile::new(source.name(), rest)),
@@ -183,7 +188,7 @@ impl TestFile {
 }
 
 /// Evaluates an attribute.
-fn value<T: FromValue>(
+fn evaluate_attribute<T: FromValue>(
     source: &SourceFile,
     evaluator: &Evaluator<'_>,
     attribute: &syntax::ast::Attribute,
@@ -197,10 +202,12 @@ fn value<T: FromValue>(
 }
 
 /// Replaces a statement with spaces, which keeps the positions in later diagnostics correct.
-fn blank(text: &mut [u8], span: Span) {
+fn blank_out(text: &mut [u8], span: Span) {
     let range = span.start as usize..span.end as usize;
     let letters = text.get_mut(range).into_iter().flatten();
-    letters.filter(|it| **it != b'\n').for_each(|it| *it = b' ');
+    letters
+        .filter(|byte| **byte != b'\n')
+        .for_each(|byte| *byte = b' ');
 }
 
 fn report_duplicate_names(source: &SourceFile, tests: &[(u32, TestCase)], found: &mut Diagnostics) {
@@ -220,7 +227,7 @@ fn report_duplicate_names(source: &SourceFile, tests: &[(u32, TestCase)], found:
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<TestFile, String> {
+    fn parse_file(text: &str) -> Result<TestFile, String> {
         TestFile::parse(SourceFile::new("t.test", text)).map_err(|error| error.to_string())
     }
 
@@ -228,7 +235,7 @@ mod tests {
     fn components_keep_their_positions() {
         let text =
             "config = \"ä\"\ntest \"a\" {\n\tinputs = {\"x\" = [\"ü\"]}\n}\nloki.echo \"e\" { }\n";
-        let file = parse(text).unwrap();
+        let file = parse_file(text).unwrap();
         assert_eq!(file.config.as_deref(), Some("ä"));
         let (line, test) = &file.tests[0];
         assert_eq!((*line, &*test.name), (2, "a"));
@@ -245,7 +252,7 @@ mod tests {
     fn tests_inherit_file_environment() {
         let text = "environment = {A = \"1\", B = \"2\"}\ntest \"a\" { }\n\
                     test \"b\" {\n\tenvironment = {B = \"3\"}\n}";
-        let file = parse(text).unwrap();
+        let file = parse_file(text).unwrap();
         let values = file.tests.iter().map(|(_, test)| {
             let values = test.environment.values().map(String::as_str);
             values.collect::<Vec<_>>()
@@ -255,7 +262,7 @@ mod tests {
 
     #[test]
     fn reports_invalid_files() {
-        for (text, words) in [
+        for (text, message) in [
             ("", "no test block"),
             ("loki.echo \"e\" { }", "no test block"),
             ("x = 1\ntest \"a\" { }", "only config and environment"),
@@ -263,8 +270,8 @@ mod tests {
             ("test \"a\" {\n\toutput { form = \"b\" }\n}", "from"),
             ("config = 1 + \"a\"\ntest \"a\" { }", "config"),
         ] {
-            let error = parse(text).err().unwrap();
-            assert!(error.contains(words), "{words}: {error}");
+            let error = parse_file(text).err().unwrap();
+            assert!(error.contains(message), "{message}: {error}");
         }
     }
 }

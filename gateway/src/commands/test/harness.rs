@@ -95,7 +95,7 @@ impl TestHarness {
         files: &[SourceFile],
         stability: Stability,
         test_mode: TestMode,
-        log: wal::Wal,
+        wal: wal::Wal,
         paused_clock: PausedClock,
     ) -> Result<Self, CommandError> {
         let logs = LogHandle::start();
@@ -103,36 +103,39 @@ impl TestHarness {
             level: LogLevel::Warn,
             ..LogSettings::default()
         });
+
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
-        services.open(log);
+        services.open(wal);
         let engine = Engine::new(*registry::REGISTRY, stability, services.clone());
         let given = test_mode.exports.clone();
         let engine = engine.with_test_mode(test_mode);
-        engine.load(files).await.map_err(|found| {
-            let mut found = alloy::annotate(files, found);
-            found.sort();
-            crate::source_map::relocate(&found).render()
+        engine.load(files).await.map_err(|diagnostics| {
+            let mut diagnostics = alloy::annotate(files, diagnostics);
+            diagnostics.sort();
+            crate::source_map::relocate(&diagnostics).render()
         })?;
+
         let views = engine.view().await;
         let mut parts = BTreeMap::new();
         for view in &views {
-            let mut part = test_mode::part(&view.name);
+            let mut role = test_mode::component_role(&view.name);
             // An exporter that could not be built, for example because a file is missing, is
             // mocked.
-            if part == TestRole::Serves && !view.can_be_watched {
-                part = TestRole::Stands;
+            if role == TestRole::Serves && !view.can_be_watched {
+                role = TestRole::Mocked;
             }
-            if part == TestRole::Stands {
-                let stand_in = MockComponent::new(&engine, &view.id).await;
-                engine.stand_in(&view.id, Arc::new(stand_in)).await;
+            if role == TestRole::Mocked {
+                let mock = MockComponent::new(&engine, &view.id).await;
+                engine.stand_in(&view.id, Arc::new(mock)).await;
             }
-            if part == TestRole::Runs
+            if role == TestRole::Runs
                 && let Some(port) = engine.port(&view.id).await
             {
                 port.allow_missing_output();
             }
-            parts.insert(view.id.clone(), (view.name.clone(), part));
+            parts.insert(view.id.clone(), (view.name.clone(), role));
         }
+
         let harness = Self {
             engine,
             services,
@@ -172,7 +175,7 @@ impl TestHarness {
             return Ok((kind, *part));
         }
         let known = self.parts.keys().map(|id| &**id);
-        let note = did_you_mean(component, known).map_or(String::new(), |it| format!("; {it}"));
+        let note = did_you_mean(component, known).map_or(String::new(), |hint| format!("; {hint}"));
         Err(format!("unknown component {component}{note}").into())
     }
 
@@ -189,12 +192,14 @@ impl TestHarness {
         tenant: &str,
     ) -> Result<(), CommandError> {
         let definition = registry::REGISTRY.definition(self.part(id)?.0);
-        let family = definition.and_then(TelemetryFamily::of);
+        let family = definition.and_then(TelemetryFamily::from_definition);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
             return Err(format!("{id} does not accept log lines, samples or requests").into());
         };
-        let payloads = text::payloads(family, texts).map_err(|why| format!("{id}: {why}"))?;
+
+        let payloads =
+            text::parse_payloads(family, texts).map_err(|reason| format!("{id}: {reason}"))?;
         let tenant = Tenant::new(tenant).map_err(|error| format!("{id}: {error}"))?;
         for payload in payloads {
             let context = BatchContext {
@@ -204,16 +209,19 @@ impl TestHarness {
             let batch = Batch { context, payload };
             let ctx = ComponentContext::alone("test", self.services.clone());
             let intake = Intake::new(&ctx);
-            let (waiting, refusals) = (self.waiting.clone(), self.refusals.clone());
-            let (port, id) = (port.clone(), id.to_owned());
+            let waiting = self.waiting.clone();
+            let refusals = self.refusals.clone();
+            let port = port.clone();
+            let id = id.to_owned();
+
             waiting.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(async move {
                 // Retry on backpressure, as a real source does.
                 let refused = loop {
                     match intake.submit(&*port, batch.clone()).await {
                         Ok(accepted) if accepted.rejected > 0 => {
-                            let why = accepted.message.unwrap_or_default();
-                            break Some(format!("{} items: {why}", accepted.rejected));
+                            let reason = accepted.message.unwrap_or_default();
+                            break Some(format!("{} items: {reason}", accepted.rejected));
                         }
                         Ok(_) => break None,
                         Err(refusal) => match refusal.kind {
@@ -223,7 +231,7 @@ impl TestHarness {
                         },
                     }
                 };
-                let refused = refused.map(|why| format!("{id} refused the input: {why}"));
+                let refused = refused.map(|reason| format!("{id} refused the input: {reason}"));
                 lock(&refusals).extend(refused);
                 waiting.fetch_sub(1, Ordering::Relaxed);
             });
@@ -261,7 +269,7 @@ impl TestHarness {
                 TestRole::Runs => port.output_tap(),
                 _ => port.tap(),
             };
-            tokio::spawn(listen(tap, captured.clone()));
+            tokio::spawn(capture_output(tap, captured.clone()));
         }
         self.captured.insert(id.to_owned(), captured);
         Ok(())
@@ -291,8 +299,8 @@ impl TestHarness {
     /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
     /// ID, or else the first.
     async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, CommandError> {
-        let log = self.services.wal().clone();
-        let queues = log.queues().into_iter();
+        let wal = self.services.wal().clone();
+        let queues = wal.queues().into_iter();
         let queues: Vec<(String, String, QueueKey, u64)> = queues
             .filter_map(|queue| {
                 let (owner, key) = QueueKey::parse(&queue.name)?;
@@ -302,25 +310,27 @@ impl TestHarness {
                 is_own.then_some((owner, queue.name, key, queue.records))
             })
             .collect();
+
         let first = queues.iter().map(|(owner, ..)| owner).min().cloned();
         let mut batches = Vec::new();
         for (_, name, key, records) in queues
             .into_iter()
-            .filter(|it| Some(&it.0) == first.as_ref())
+            .filter(|queue| Some(&queue.0) == first.as_ref())
         {
             if !self.readers.contains_key(&name) {
-                let queue = log.find_queue(&name).ok_or("the queue no longer exists")?;
+                let queue = wal.find_queue(&name).ok_or("the queue no longer exists")?;
                 let reader = queue.reader()?;
                 self.readers.insert(name.clone(), (reader, 0));
             }
             let Some((reader, read)) = self.readers.get_mut(&name) else {
                 continue;
             };
+
             while *read < records {
                 let entry = reader.next().await?;
                 let (context, body) = body_of(&key, &entry.record)?;
                 let payload = match key.signal {
-                    Signal::Logs => Payload::Loki(text::streams(&body)),
+                    Signal::Logs => Payload::Loki(text::decode_streams(&body)),
                     _ => Payload::Prometheus(PrometheusPayload::new(body, Written::default())),
                 };
                 batches.push(Batch { context, payload });
@@ -333,8 +343,9 @@ impl TestHarness {
     /// Whether this data should be compared as targets.
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
-        let definition = kind.and_then(|it| registry::REGISTRY.definition(it));
-        are_targets(data) || definition.is_some_and(|it| TelemetryFamily::of(it).is_none())
+        let definition = kind.and_then(|kind| registry::REGISTRY.definition(kind));
+        are_targets(data)
+            || definition.is_some_and(|kind| TelemetryFamily::from_definition(kind).is_none())
     }
 
     /// Returns the targets that a component exports or, failing that, its `targets` argument.
@@ -343,8 +354,16 @@ impl TestHarness {
     /// Fails if the component does not exist or has no targets.
     pub(super) async fn targets(&self, id: &str) -> Result<Vec<Object>, CommandError> {
         self.part(id)?;
-        let exports = self.engine.exports(id).await.and_then(|it| it.as_object());
-        let export = |name| exports.as_ref().and_then(|it| it.get(name).cloned());
+        let exports = self
+            .engine
+            .exports(id)
+            .await
+            .and_then(|exports| exports.as_object());
+        let export = |name| {
+            exports
+                .as_ref()
+                .and_then(|exports| exports.get(name).cloned())
+        };
         let targets = match export("output").or_else(|| export("targets")) {
             Some(targets) => Some(targets),
             None => self.engine.argument(id, &["targets"]).await,
@@ -360,8 +379,8 @@ impl TestHarness {
     /// Returns the number of items that each component received.
     pub(super) async fn taken(&self) -> Vec<(Arc<str>, u64)> {
         let views = self.engine.view().await.into_iter();
-        let taken = views.map(|view| (view.id, view.taken.iter().sum::<u64>()));
-        taken.filter(|(_, items)| *items > 0).collect()
+        let received = views.map(|view| (view.id, view.taken.iter().sum::<u64>()));
+        received.filter(|(_, items)| *items > 0).collect()
     }
 
     // === Clock ===
@@ -373,7 +392,8 @@ impl TestHarness {
         let mut left = time;
         while !left.is_zero() {
             for part in [MOMENT, step - MOMENT] {
-                let (next, before) = (left.min(part), self.progress());
+                let next = left.min(part);
+                let before = self.progress();
                 self.paused_clock = None;
                 sleep(next).await;
                 self.paused_clock = Some(PausedClock::begin());
@@ -388,7 +408,8 @@ impl TestHarness {
 
     /// Waits until the graph is idle, without advancing the clock.
     pub(super) async fn settle(&self) {
-        let (mut calm, mut before) = (0, self.progress());
+        let mut calm = 0;
+        let mut before = self.progress();
         for _ in 0..POLLS_MAX {
             // The clock does not advance while a blocking task runs.
             let active = spawn_blocking(|| {
@@ -419,17 +440,17 @@ impl TestHarness {
 
     /// Whether a WAL read or write is in progress, or a component has not started reading its queue.
     fn is_busy(&self) -> bool {
-        let log = self.services.wal();
+        let wal = self.services.wal();
         let is_unread = |queue: wal::QueueStats| {
             let owner = QueueKey::parse(&queue.name).map(|(owner, _)| owner);
             let part = owner.and_then(|owner| self.parts.get(owner));
             let runs = part.is_some_and(|(_, part)| *part == TestRole::Runs);
-            let found = log
+            let found = wal
                 .find_queue(&queue.name)
                 .filter(|_| runs && queue.records > 0);
-            found.is_some_and(|it| it.handed_out() == wal::Position::default())
+            found.is_some_and(|queue| queue.handed_out() == wal::Position::default())
         };
-        log.is_busy() || log.queues().into_iter().any(is_unread)
+        wal.is_busy() || wal.queues().into_iter().any(is_unread)
     }
 }
 
@@ -438,7 +459,7 @@ pub(super) fn are_targets(data: &[Value]) -> bool {
     matches!(data.first(), Some(Value::Object(_)))
 }
 
-async fn listen(mut tap: Tap, captured: CapturedOutput) {
+async fn capture_output(mut tap: Tap, captured: CapturedOutput) {
     loop {
         match tap.recv().await {
             Ok(batch) => lock(&captured).push(batch),

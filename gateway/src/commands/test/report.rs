@@ -20,17 +20,19 @@ pub(super) struct TestResult {
 /// Formats the results.
 pub(super) fn write(outcomes: &[TestResult], format: TestFormat) -> String {
     match format {
-        TestFormat::Text => text(outcomes),
-        TestFormat::Json => json(outcomes),
-        TestFormat::Junit => junit(outcomes),
+        TestFormat::Text => format_text(outcomes),
+        TestFormat::Json => format_json(outcomes),
+        TestFormat::Junit => format_junit(outcomes),
     }
 }
 
-fn text(outcomes: &[TestResult]) -> String {
+fn format_text(outcomes: &[TestResult]) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
     for outcome in outcomes {
-        let (file, line, name) = (&outcome.file, outcome.line, &outcome.name);
+        let file = &outcome.file;
+        let line = outcome.line;
+        let name = &outcome.name;
         let word = if outcome.failures.is_empty() {
             "ok  "
         } else {
@@ -43,18 +45,18 @@ fn text(outcomes: &[TestResult]) -> String {
             }
         }
     }
-    let failed = failed(outcomes);
+    let failed = count_failed(outcomes);
     let all = outcomes.len();
     let _ = writeln!(text, "{} passed, {failed} failed", all - failed);
     text
 }
 
-fn failed(outcomes: &[TestResult]) -> usize {
+fn count_failed(outcomes: &[TestResult]) -> usize {
     let failed = |outcome: &&TestResult| !outcome.failures.is_empty();
     outcomes.iter().filter(failed).count()
 }
 
-fn json(outcomes: &[TestResult]) -> String {
+fn format_json(outcomes: &[TestResult]) -> String {
     let object = |outcome: &TestResult| {
         json!({
             "file": outcome.file,
@@ -69,8 +71,9 @@ fn json(outcomes: &[TestResult]) -> String {
     format!("{:#}\n", json!(all))
 }
 
-fn junit(outcomes: &[TestResult]) -> String {
-    let (all, failed) = (outcomes.len(), failed(outcomes));
+fn format_junit(outcomes: &[TestResult]) -> String {
+    let all = outcomes.len();
+    let failed = count_failed(outcomes);
     let seconds = outcomes
         .iter()
         .map(|outcome| outcome.took)
@@ -80,8 +83,10 @@ fn junit(outcomes: &[TestResult]) -> String {
          tests=\"{all}\" failures=\"{failed}\" time=\"{:.3}\">\n",
         seconds.as_secs_f64()
     );
+
     for outcome in outcomes {
-        let (name, file) = (escape(&outcome.name), escape(&outcome.file));
+        let name = escape_xml(&outcome.name);
+        let file = escape_xml(&outcome.file);
         let _ = write!(
             text,
             "<testcase name=\"{name}\" classname=\"{file}\" time=\"{:.3}\"",
@@ -91,20 +96,23 @@ fn junit(outcomes: &[TestResult]) -> String {
             text.push_str("/>\n");
             continue;
         }
+
         let failures = outcome.failures.join("\n");
         let first = failures.lines().next().unwrap_or_default();
-        let (first, all) = (escape(first), escape(&failures));
+        let first = escape_xml(first);
+        let all = escape_xml(&failures);
         let _ = writeln!(
             text,
             ">\n<failure message=\"{first}\">{all}</failure>\n</testcase>"
         );
     }
+
     text.push_str("</testsuite>\n</testsuites>\n");
     text
 }
 
 /// Escapes text for XML, which cannot represent most control characters.
-fn escape(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
         match letter {
@@ -133,19 +141,24 @@ mod tests {
             line: 3,
             name: name.to_owned(),
             took: Duration::from_millis(1500),
-            failures: failures.iter().map(|it| (*it).to_owned()).collect(),
+            failures: failures
+                .iter()
+                .map(|failure| (*failure).to_owned())
+                .collect(),
         };
         let outcomes = [outcome("good", &[]), outcome("bad", &["x: <1>\n  & \u{1}"])];
         assert_eq!(
             write(&outcomes, TestFormat::Text),
             "ok   a.test:3 good\nFAIL a.test:3 bad\n     x: <1>\n       & \u{1}\n1 passed, 1 failed\n"
         );
+
         let json: serde_json::Value =
             serde_json::from_str(&write(&outcomes, TestFormat::Json)).unwrap();
         assert_eq!(
             (&json[0]["passed"], &json[1]["line"]),
             (&true.into(), &3.into())
         );
+
         let xml = write(&outcomes, TestFormat::Junit);
         assert!(
             xml.contains("tests=\"2\" failures=\"1\" time=\"3.000\""),

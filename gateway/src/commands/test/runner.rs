@@ -22,9 +22,8 @@ use tokio::runtime;
 
 use super::{
     super::sources::ConfigSources,
-    check,
+    base_directory, check,
     file::{ExpectedOutput, TestCase, TestFile, TestInput},
-    folder,
     harness::{PausedClock, TestHarness, are_targets},
 };
 use crate::{
@@ -65,7 +64,7 @@ pub(super) fn run(
     test: &TestCase,
     options: &ConfigOptions,
 ) -> Result<Vec<String>, CommandError> {
-    let files = configuration(file, test, options)?;
+    let files = load_configuration(file, test, options)?;
     let begin = test.time.parse::<jiff::Timestamp>();
     let begin = begin.map_err(|_| {
         format!(
@@ -74,13 +73,13 @@ pub(super) fn run(
         )
     });
     let begin = SystemTime::from(begin?);
-    let TestPlan { events, exports } = plan(file, test)?;
+    let TestPlan { events, exports } = plan_events(file, test)?;
     let test_mode = TestMode {
-        part: test_mode::part,
+        part: test_mode::component_role,
         handle: test_mode::handle,
         exports,
-        modules: modules(file, test, &files)?,
-        library: library(&test.environment),
+        modules: load_modules(file, test, &files)?,
+        library: test_library(&test.environment),
     };
     let stability = options.stability.into();
     with_harness(&files, stability, test_mode, begin, async |harness| {
@@ -99,26 +98,26 @@ pub(super) fn with_harness<T>(
     begin: SystemTime,
     run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let kept = tempfile::tempdir()?;
-    let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
+    let directory = tempfile::tempdir()?;
+    let mut storage = wal::Options::new(directory.path()).within(LOG_BYTES);
     storage.disk_reserve_bytes = 0;
-    let log = wal::Wal::open(storage)?;
+    let wal = wal::Wal::open(storage)?;
     let runtime = runtime::Builder::new_current_thread()
         // Without the I/O driver, components cannot open sockets.
         .enable_time()
         .start_paused(true)
         .build()?;
-    let played = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let paused_clock = PausedClock::begin();
         clock::set(begin);
         ottl::set_clock(clock::timestamp);
         let harness =
-            TestHarness::build(files, stability, test_mode, log.clone(), paused_clock).await;
+            TestHarness::build(files, stability, test_mode, wal.clone(), paused_clock).await;
         run_steps(harness?).await
     });
     runtime.shutdown_timeout(GRACE);
-    log.close();
-    played
+    wal.close();
+    result
 }
 
 /// Runs the steps in order.
@@ -133,7 +132,8 @@ async fn run_steps(
             harness.watch(&output.from).await?;
         }
     }
-    let (mut now, mut failures) = (Duration::ZERO, Vec::new());
+    let mut now = Duration::ZERO;
+    let mut failures = Vec::new();
     for (at, event) in events {
         if at > now {
             harness.pass(at - now).await;
@@ -154,14 +154,14 @@ async fn run_steps(
 
 /// Loads the configuration named by the test or its file, plus the components defined in the test
 /// file.
-fn configuration(
+fn load_configuration(
     file: &TestFile,
     test: &TestCase,
     options: &ConfigOptions,
 ) -> Result<Vec<SourceFile>, CommandError> {
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
-        let path = folder(file.source.name()).join(path);
+        let path = base_directory(file.source.name()).join(path);
         files = ConfigSources::new(Some(path))
             .with_format(options)
             .with_variables(test.environment.clone())
@@ -176,7 +176,7 @@ fn configuration(
 }
 
 /// Loads the test's replacement modules, by import ID.
-fn modules(
+fn load_modules(
     file: &TestFile,
     test: &TestCase,
     files: &[SourceFile],
@@ -192,10 +192,10 @@ fn modules(
         // Imports nested in modules are not known until those modules are loaded.
         if !id.contains('/') && !imports.contains(id) {
             let known = imports.iter().map(|id| &**id);
-            let note = did_you_mean(id, known).map_or(String::new(), |it| format!("; {it}"));
+            let note = did_you_mean(id, known).map_or(String::new(), |hint| format!("; {hint}"));
             return Err(format!("unknown import {id}{note}").into());
         }
-        let module = import::file::module(&folder(file.source.name()).join(path))
+        let module = import::file::module(&base_directory(file.source.name()).join(path))
             .map_err(ComponentError::into_boxed)?;
         Ok((id.clone(), module))
     });
@@ -203,35 +203,38 @@ fn modules(
 }
 
 /// Builds the schedule of a test.
-fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
-    let folder = folder(file.source.name());
+fn plan_events(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
+    let directory = base_directory(file.source.name());
     let first = test.first.iter().map(|(to, data)| TestInput {
         to: to.clone(),
         data: data.clone(),
         ..TestInput::default()
     });
-    let (mut events, mut exports) = (Vec::new(), HashMap::new());
+
+    let mut events = Vec::new();
+    let mut exports = HashMap::new();
     for mut input in first.chain(test.inputs.iter().cloned()) {
         if are_targets(&input.data) {
             let targets = Value::array(std::mem::take(&mut input.data));
             input.exports.insert("targets", targets);
         }
-        let mut given =
-            strings(&input.data).map_err(|why| format!("input to {}: {why}", input.to))?;
+        let mut texts = expect_strings(&input.data)
+            .map_err(|reason| format!("input to {}: {reason}", input.to))?;
         if let Some(path) = &input.file {
-            given.extend(read(&folder.join(path))?);
+            texts.extend(read_data_file(&directory.join(path))?);
         }
         if !input.exports.is_empty() {
             if !input.at.is_zero() {
-                let why = "mock exports apply from the start of the test and cannot have `at`";
-                return Err(format!("input to {}: {why}", input.to).into());
+                let reason = "mock exports apply from the start of the test and cannot have `at`";
+                return Err(format!("input to {}: {reason}", input.to).into());
             }
             exports.insert(input.to.clone(), input.exports.clone());
         }
-        if !given.is_empty() {
-            events.push((input.at, TestEvent::SendInput(input, given)));
+        if !texts.is_empty() {
+            events.push((input.at, TestEvent::SendInput(input, texts)));
         }
     }
+
     let last = test.last.iter().map(|(from, data)| ExpectedOutput {
         from: from.clone(),
         data: Some(data.clone()),
@@ -241,13 +244,14 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
     if outputs.is_empty() {
         return Err("the test has no expectations; add outputs".into());
     }
+
     let times = events.iter().map(|(at, _)| *at);
     let times = times.chain(outputs.iter().filter_map(|output| output.at));
     let end = times.max().unwrap_or_default();
     for output in outputs {
         let mut data = output.data.clone();
         if let Some(path) = &output.file {
-            let more = read(&folder.join(path))?;
+            let more = read_data_file(&directory.join(path))?;
             data.get_or_insert_default()
                 .extend(more.into_iter().map(Value::from));
         }
@@ -256,6 +260,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
             TestEvent::CheckOutput(output, data),
         ));
     }
+
     // The sort is stable, so inputs precede checks at the same time.
     events.sort_by_key(|(at, _)| *at);
     Ok(TestPlan { events, exports })
@@ -265,7 +270,7 @@ fn plan(file: &TestFile, test: &TestCase) -> Result<TestPlan, CommandError> {
 ///
 /// # Errors
 /// Fails if a value is not a string.
-pub(super) fn strings(data: &[Value]) -> Result<Vec<String>, CommandError> {
+pub(super) fn expect_strings(data: &[Value]) -> Result<Vec<String>, CommandError> {
     let text = |value: &Value| match value {
         Value::String(text) => Ok(text.to_string()),
         other => Err(format!("expected strings, got {}", other.describe()).into()),
@@ -274,7 +279,7 @@ pub(super) fn strings(data: &[Value]) -> Result<Vec<String>, CommandError> {
 }
 
 /// Reads a data file: one JSON request, or one item per line.
-fn read(path: &Path) -> Result<Vec<String>, CommandError> {
+fn read_data_file(path: &Path) -> Result<Vec<String>, CommandError> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if serde_json::from_str::<serde_json::Value>(&text).is_ok() {
@@ -296,7 +301,7 @@ impl Environment for TestEnvironment {
     }
 }
 
-fn library(environment: &BTreeMap<String, String>) -> Library {
+fn test_library(environment: &BTreeMap<String, String>) -> Library {
     let environment = Arc::new(TestEnvironment(environment.clone()));
     Library::new(environment, env!("CARGO_PKG_VERSION"))
 }

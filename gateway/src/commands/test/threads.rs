@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn detects_a_busy_thread() {
-        let (started, stop) = (Barrier::new(2), AtomicBool::new(false));
+        let started = Barrier::new(2);
+        let stop = AtomicBool::new(false);
         let detected = std::thread::scope(|scope| {
             scope.spawn(|| {
                 started.wait();

@@ -15,12 +15,12 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use super::{super::fail, runner::with_harness};
 use crate::{
     admin::{TrialDiagnostic, TrialRequest, TrialResult},
-    app::trial::{alone, faults},
+    app::trial::{block_diagnostics, standalone_config},
     commands::{CommandError, write_out},
     graph::{Stability, TestMode, standard_library},
     test_mode::{
         self,
-        text::{DisplayedFields, items},
+        text::{DisplayedFields, format_items},
     },
 };
 
@@ -51,7 +51,7 @@ pub fn run_trial() -> ExitCode {
 }
 
 fn run_task(task: &TrialRequest) -> TrialResult {
-    let found = faults(&alone(&task.after)).into_iter();
+    let found = block_diagnostics(&standalone_config(&task.after)).into_iter();
     let found: Vec<TrialDiagnostic> = found
         .map(|(line, is_error, message)| TrialDiagnostic {
             line,
@@ -61,7 +61,7 @@ fn run_task(task: &TrialRequest) -> TrialResult {
         .collect();
     let runs = !task.input.is_empty() && !found.iter().any(|found| found.is_error);
     let outcome =
-        |block: &str| runs.then(|| outcome(task, block).map_err(|error| error.to_string()));
+        |block: &str| runs.then(|| run_block(task, block).map_err(|error| error.to_string()));
     TrialResult {
         before: outcome(&task.before),
         after: outcome(&task.after),
@@ -70,15 +70,17 @@ fn run_task(task: &TrialRequest) -> TrialResult {
 }
 
 /// Runs a block on the input and returns its output.
-fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandError> {
+fn run_block(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandError> {
     let test_mode = TestMode {
-        part: test_mode::part,
+        part: test_mode::component_role,
         handle: test_mode::handle,
         exports: HashMap::new(),
         modules: HashMap::new(),
         library: standard_library(),
     };
-    let (files, stability) = (alone(block), Stability::Experimental);
+    let files = standalone_config(block);
+    let stability = Stability::Experimental;
+
     with_harness(
         &files,
         stability,
@@ -93,15 +95,16 @@ fn outcome(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandError
             if let Some(refusal) = harness.refusals().into_iter().next() {
                 return Err(refusal.into());
             }
+
             let actual = harness.output(&task.component).await?;
             let items = actual
                 .iter()
-                .flat_map(|batch| items(&batch.payload, DisplayedFields::ALL));
-            let cut = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
+                .flat_map(|batch| format_items(&batch.payload, DisplayedFields::ALL));
+            let truncate = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
                 Some((end, _)) => format!("{}…", &item[..end]),
                 None => item,
             };
-            Ok(items.take(ITEMS_MAX).map(cut).collect())
+            Ok(items.take(ITEMS_MAX).map(truncate).collect())
         },
     )
 }

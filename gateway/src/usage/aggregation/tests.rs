@@ -6,7 +6,7 @@ use crate::{
     app::check,
     batch::{Batch, BatchContext, Payload, PrometheusPayload},
     graph::Stability,
-    usage::breakdown::measure,
+    usage::breakdown::measure_batch,
 };
 
 /// Measures metrics that have ten pods with two routes each.
@@ -30,7 +30,7 @@ fn measure_metrics(names: &[&str]) -> FamilySavings {
     }
 
     let (body, written) = writer.take();
-    let totals = measure(&Batch {
+    let totals = measure_batch(&Batch {
         context: BatchContext::default(),
         payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
     });

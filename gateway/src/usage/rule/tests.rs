@@ -44,6 +44,7 @@ fn suggested_rules_are_valid_configuration() {
             UsageDimension::Service("service_name"),
         ),
     ];
+
     for (form, signal, kind) in forms {
         for name in ["shop", r#"a "b" \ (c) 'd' {é}"#] {
             let name = match kind {
@@ -67,6 +68,7 @@ fn suggested_rules_are_valid_configuration() {
             assert!(!found.has_errors(), "{whole}\n{}", found.render());
         }
     }
+
     let nameless = UsageKey {
         signal: Signal::Logs,
         form: DataModel::Loki,

@@ -179,7 +179,7 @@ impl EndpointQueue {
         let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, meters.clone())?);
         admit(ctx, &*backend)?;
         Ok(Self {
-            sender: QueueSender::of(
+            sender: QueueSender::for_family(
                 PayloadFamily::Prometheus,
                 queue,
                 ctx.clone(),

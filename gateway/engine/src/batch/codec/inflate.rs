@@ -47,7 +47,7 @@ thread_local! {
 
 type Admit<'a> = &'a mut dyn FnMut(u64) -> Result<(), BudgetExhausted>;
 
-pub(super) fn inflate(
+pub(super) fn inflate_body(
     codec: Codec,
     body: &Bytes,
     limit: u64,
@@ -254,7 +254,7 @@ fn deflate_member<'a>(
         out.ensure_capacity()?;
         let read = context.total_in();
         let written = out.bytes.len();
-        let rest = remaining(body, read);
+        let rest = unread_bytes(body, read);
         let status = context
             .decompress_vec(rest, &mut out.bytes, FlushDecompress::None)
             .map_err(|_| out.corrupt("the compressed data is corrupt"))?;
@@ -263,7 +263,7 @@ fn deflate_member<'a>(
         }
 
         match status {
-            Status::StreamEnd => return Ok(remaining(body, context.total_in())),
+            Status::StreamEnd => return Ok(unread_bytes(body, context.total_in())),
             Status::Ok | Status::BufError => {
                 if context.total_in() == read && out.bytes.len() == written {
                     return Err(out.corrupt("the compressed data is truncated"));
@@ -273,7 +273,7 @@ fn deflate_member<'a>(
     }
 }
 
-fn remaining(body: &[u8], read: u64) -> &[u8] {
+fn unread_bytes(body: &[u8], read: u64) -> &[u8] {
     &body[usize::try_from(read).map_or(body.len(), |read| read.min(body.len()))..]
 }
 

@@ -77,6 +77,7 @@ fn write_message(
     while let Some(index) = read_varint(shape)?.checked_sub(1) {
         let column = columns.get_mut(usize::try_from(index).ok()?)?;
         out.push_varint(column.tag)?;
+
         match column.kind {
             ColumnKind::Message if depth >= DEPTH_MAX => return None,
             ColumnKind::Message => {
@@ -99,6 +100,7 @@ fn write_message(
             }
         }
     }
+
     Some(())
 }
 

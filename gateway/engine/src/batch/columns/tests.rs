@@ -7,7 +7,7 @@ use crate::batch::{BudgetExhausted, Codec, CodecError};
 
 const LIMIT: u64 = 1 << 20;
 
-fn field(number: u64, value: &[u8]) -> Vec<u8> {
+fn encode_field(number: u64, value: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     encode_varint((number << 3) | 2, &mut out);
     encode_varint(value.len() as u64, &mut out);
@@ -22,11 +22,12 @@ fn random_message(rng: &mut StdRng, depth: u64) -> Vec<u8> {
         let value = rng.random::<u64>();
         let time: u64 = (3 << 59) + value % 50 * 500;
         match rng.random_range(0..8) {
-            0 | 1 if depth < 4 => {
-                out.extend(field(number + depth, &random_message(rng, depth + 1)))
-            }
-            2 => out.extend(field(number, &b"service.name"[..value as usize % 4])),
-            3 => out.extend(field(16, &value.to_le_bytes())),
+            0 | 1 if depth < 4 => out.extend(encode_field(
+                number + depth,
+                &random_message(rng, depth + 1),
+            )),
+            2 => out.extend(encode_field(number, &b"service.name"[..value as usize % 4])),
+            3 => out.extend(encode_field(16, &value.to_le_bytes())),
             4 => out.extend([9].into_iter().chain(time.to_le_bytes())),
             5 => out.extend([9].into_iter().chain(value.to_le_bytes())),
             6 => out.extend([13, 1, 2, 3, 4]),
@@ -36,7 +37,7 @@ fn random_message(rng: &mut StdRng, depth: u64) -> Vec<u8> {
     out
 }
 
-fn columns(message: &[u8]) -> Bytes {
+fn encode_columns(message: &[u8]) -> Bytes {
     Codec::Zstd
         .decompress(&compress(message, 1).unwrap(), LIMIT)
         .unwrap()
@@ -45,13 +46,13 @@ fn columns(message: &[u8]) -> Bytes {
 #[test]
 fn messages_are_restored_exactly() {
     let mut rng = StdRng::seed_from_u64(1);
-    let deep = (0..100).fold(Vec::new(), |inner, _| field(1, &inner));
-    let strings = (0..4000).flat_map(|n| field(1, format!("/{}", n % 1500).as_bytes()));
-    let overlong_length = field(1, &[10, 0x81, 0, 1]);
+    let deep = (0..100).fold(Vec::new(), |inner, _| encode_field(1, &inner));
+    let strings = (0..4000).flat_map(|n| encode_field(1, format!("/{}", n % 1500).as_bytes()));
+    let overlong_length = encode_field(1, &[10, 0x81, 0, 1]);
     let random = (0..300).map(|_| random_message(&mut rng, 0));
     for message in random.chain([deep, strings.collect(), overlong_length]) {
         assert_eq!(
-            restore(&columns(&message), LIMIT, &mut |_| Ok(())).unwrap(),
+            restore(&encode_columns(&message), LIMIT, &mut |_| Ok(())).unwrap(),
             message
         );
     }
@@ -62,7 +63,7 @@ fn corruption_never_yields_another_message() {
     let mut rng = StdRng::seed_from_u64(2);
     for _ in 0..50 {
         let message = random_message(&mut rng, 2);
-        let body = columns(&message);
+        let body = encode_columns(&message);
         for index in 0..body.len() {
             assert!(restore(&body[..index], LIMIT, &mut |_| Ok(())).is_err());
             let mut changed = body.to_vec();
@@ -76,7 +77,7 @@ fn corruption_never_yields_another_message() {
 
 #[test]
 fn limits_are_enforced() {
-    let body = columns(&field(1, &[0xff; 100]).repeat(100));
+    let body = encode_columns(&encode_field(1, &[0xff; 100]).repeat(100));
     assert_eq!(
         restore(&body, 1000, &mut |_| Ok(())),
         Err(CodecError::TooLarge { limit: 1000 })
@@ -85,6 +86,8 @@ fn limits_are_enforced() {
         Err(BudgetExhausted { wanted, free: 0 })
     });
     assert!(matches!(refused, Err(CodecError::Exhausted(_))));
-    let wide: Vec<u8> = (1..10_000).flat_map(|number| field(number, b"")).collect();
+    let wide: Vec<u8> = (1..10_000)
+        .flat_map(|number| encode_field(number, b""))
+        .collect();
     assert_eq!(compress(&wide, 1), None);
 }

@@ -98,9 +98,9 @@ impl BacklogScanner {
                 .filter(|stats| is_parked || stats.records > 0)
                 .map(|stats| stats.name);
             let mut names: Vec<String> = names
-                .filter(|name| QueueLocation::of(name).is_parked() == is_parked)
+                .filter(|name| QueueLocation::from_queue_name(name).is_parked() == is_parked)
                 .collect();
-            names.sort_by_key(|name| QueueLocation::of(name).depth());
+            names.sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
 
             for name in names {
                 let Some((scopes, queue)) =
@@ -108,7 +108,7 @@ impl BacklogScanner {
                 else {
                     continue;
                 };
-                let location = QueueLocation::of(&name);
+                let location = QueueLocation::from_queue_name(&name);
                 if !is_awaited(&queue, location) {
                     continue;
                 }

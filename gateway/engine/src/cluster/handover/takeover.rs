@@ -25,7 +25,7 @@ impl TakeoverTracker {
         Self {
             me,
             owners,
-            released: nanoseconds(started),
+            released: unix_nanoseconds(started),
             has_stalled: false,
             last: SeriesTakeover::default(),
         }
@@ -33,7 +33,7 @@ impl TakeoverTracker {
 
     /// Records a stall, during which other members may have owned all series.
     pub(super) fn record_stall(&mut self, ended: SystemTime) {
-        (self.released, self.has_stalled) = (nanoseconds(ended), true);
+        (self.released, self.has_stalled) = (unix_nanoseconds(ended), true);
     }
 
     /// Records a handover to `owners`, and returns the last takeover.
@@ -49,26 +49,27 @@ impl TakeoverTracker {
         let has_rejoined = std::mem::take(&mut self.has_stalled) && owners.shared().is_some();
         if has_rejoined || self.gains_keys(old, new) {
             self.last = SeriesTakeover {
-                time: nanoseconds(time),
+                time: unix_nanoseconds(time),
                 stale_before: self.released,
             };
         }
         if self.gains_keys(new, old) {
-            self.released = nanoseconds(time);
+            self.released = unix_nanoseconds(time);
         }
         self.last
     }
 
     /// Whether a change of the ring can move keys from another member to this node.
     fn gains_keys(&self, from: &Ring, to: &Ring) -> bool {
-        let (old, new) = (from.members(), to.members());
+        let old = from.members();
+        let new = to.members();
         let gains_from_all = !old.contains(&self.me) || from.pins() != to.pins();
         let mut others = old.iter().filter(|member| **member != self.me);
         new.contains(&self.me) && others.any(|member| gains_from_all || !new.contains(member))
     }
 }
 
-fn nanoseconds(time: SystemTime) -> u64 {
+fn unix_nanoseconds(time: SystemTime) -> u64 {
     unix_milliseconds(time).saturating_mul(1_000_000)
 }
 
@@ -78,7 +79,7 @@ mod tests {
 
     use super::*;
 
-    fn owners(members: &str) -> Arc<OwnershipSnapshot> {
+    fn ownership_snapshot(members: &str) -> Arc<OwnershipSnapshot> {
         let ring = Ring::new(members.chars().map(String::from));
         Arc::new(OwnershipSnapshot::member("a".to_owned(), ring, true))
     }
@@ -87,13 +88,16 @@ mod tests {
     fn state_is_stale_only_if_its_series_can_have_left_and_returned() {
         let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
         let takeover = |time, stale_before| SeriesTakeover {
-            time: nanoseconds(at(time)),
-            stale_before: nanoseconds(at(stale_before)),
+            time: unix_nanoseconds(at(time)),
+            stale_before: unix_nanoseconds(at(stale_before)),
         };
-        let mut alone = TakeoverTracker::new("a".to_owned(), owners(""), at(1));
-        assert_eq!(alone.record_handover(&owners("a"), at(2)), takeover(0, 0));
+        let mut alone = TakeoverTracker::new("a".to_owned(), ownership_snapshot(""), at(1));
+        assert_eq!(
+            alone.record_handover(&ownership_snapshot("a"), at(2)),
+            takeover(0, 0)
+        );
 
-        let mut tracker = TakeoverTracker::new("a".to_owned(), owners("bc"), at(1));
+        let mut tracker = TakeoverTracker::new("a".to_owned(), ownership_snapshot("bc"), at(1));
         for (time, members, expected) in [
             (2, "abc", takeover(2, 1)),
             (3, "ab", takeover(3, 1)),
@@ -101,13 +105,13 @@ mod tests {
             (5, "ab", takeover(5, 4)),
         ] {
             assert_eq!(
-                tracker.record_handover(&owners(members), at(time)),
+                tracker.record_handover(&ownership_snapshot(members), at(time)),
                 expected
             );
         }
         tracker.record_stall(at(6));
         assert_eq!(
-            tracker.record_handover(&owners("ab"), at(7)),
+            tracker.record_handover(&ownership_snapshot("ab"), at(7)),
             takeover(7, 6)
         );
     }

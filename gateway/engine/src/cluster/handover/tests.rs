@@ -4,7 +4,7 @@ use chitchat::transport::ChannelTransport;
 
 use super::*;
 
-async fn join(name: &str, port: u16, transport: &ChannelTransport) -> Arc<Cluster> {
+async fn join_cluster(name: &str, port: u16, transport: &ChannelTransport) -> Arc<Cluster> {
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let options = ring::Options {
         cluster: "test".to_owned(),
@@ -23,7 +23,10 @@ async fn join(name: &str, port: u16, transport: &ChannelTransport) -> Arc<Cluste
 /// that is in this state and never reports.
 async fn first_handover_duration(peer_state: State) -> Duration {
     let transport = ChannelTransport::default();
-    let (cluster, peer) = tokio::join!(join("a", 1, &transport), join("b", 2, &transport));
+    let (cluster, peer) = tokio::join!(
+        join_cluster("a", 1, &transport),
+        join_cluster("b", 2, &transport)
+    );
     peer.set_state(peer_state).await;
     let is_visible = |view: &Arc<View>| view.member("b").is_some_and(|b| b.state == peer_state);
     cluster.views().wait_for(is_visible).await.unwrap();

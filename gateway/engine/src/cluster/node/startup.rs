@@ -14,7 +14,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow, owners};
+use super::{
+    ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow_views, snapshot_owners,
+};
 use crate::{
     batch::MemoryBudget,
     boxed,
@@ -141,7 +143,7 @@ impl ClusterNode {
 
         let admission = ClusterAdmission::new(environment.minimum_size, Instant::now());
         let view = cluster.views().borrow().clone();
-        let initial = owners(&view, build_ring(&view).await, admission);
+        let initial = snapshot_owners(&view, build_ring(&view).await, admission);
         let shared = Arc::new(NodeState {
             name: environment.cluster_name,
             wait: environment.minimum_size,
@@ -159,7 +161,7 @@ impl ClusterNode {
         tasks.spawn(restart_on_panic(
             "cluster membership",
             shared.clone(),
-            follow,
+            follow_views,
         ));
 
         let monitor = Arc::new(WithdrawalMonitor::new(shared.clone(), wal.clone()));

@@ -77,7 +77,7 @@ impl ComponentTransfer {
     async fn import_chunk(&self, ring: Option<u64>, chunk: StateChunk) -> Result<(), Refusal> {
         let _in_progress = self.importer.in_progress.read().await;
         if ring != Some(self.current_owners().fingerprint()) {
-            return Err(refusal("the recipient uses a different ring"));
+            return Err(import_refusal("the recipient uses a different ring"));
         }
 
         let state = lock(&self.importer.state).as_ref().and_then(Weak::upgrade);
@@ -95,7 +95,7 @@ impl PeerHandler for TransferHandler {
     ) -> PeerFuture<'_> {
         Box::pin(async move {
             let transfer = self.0.upgrade().ok_or_else(not_running)?;
-            let message = TransferMessage::decode(request.body).map_err(refusal)?;
+            let message = TransferMessage::decode(request.body).map_err(import_refusal)?;
             let ring = request.ring;
             let Some(chunk_id) = message.chunk_id else {
                 return Ok(PeerAck {
@@ -115,17 +115,17 @@ impl PeerHandler for TransferHandler {
                 let import = transfer.import_chunk(ring, chunk);
                 transfer.importer.import_once(chunk_id, import).await
             });
-            task.await.map_err(refusal)??;
+            task.await.map_err(import_refusal)??;
             Ok(PeerAck::default())
         })
     }
 }
 
 fn not_running() -> Refusal {
-    refusal("the component is not running")
+    import_refusal("the component is not running")
 }
 
-fn refusal(cause: impl std::fmt::Display) -> Refusal {
+fn import_refusal(cause: impl std::fmt::Display) -> Refusal {
     Refusal::unavailable("peer", format!("failed to import state: {cause}"))
 }
 

@@ -252,7 +252,7 @@ impl<'a> ClusterConditions<'a> {
 mod tests {
     use super::*;
 
-    fn faulty(conditions: [MemberCondition; 3]) -> String {
+    fn faulty_members(conditions: [MemberCondition; 3]) -> String {
         ClusterConditions(["a", "b", "c"].into_iter().zip(conditions).collect())
             .faults()
             .into_keys()
@@ -273,7 +273,7 @@ mod tests {
                 unreachable: names.chars().map(String::from).collect(),
                 ..MemberCondition::default()
             });
-            assert_eq!(faulty(conditions), expected, "{unreachable:?}");
+            assert_eq!(faulty_members(conditions), expected, "{unreachable:?}");
         }
     }
 
@@ -284,8 +284,8 @@ mod tests {
             targets,
             ..MemberCondition::default()
         };
-        assert_eq!(faulty([(1, 2), (0, 0), (0, 9)].map(condition)), "a");
-        assert_eq!(faulty([(1, 0), (1, 5), (1, 6)].map(condition)), "");
+        assert_eq!(faulty_members([(1, 2), (0, 0), (0, 9)].map(condition)), "a");
+        assert_eq!(faulty_members([(1, 0), (1, 5), (1, 6)].map(condition)), "");
     }
 
     #[test]
@@ -294,7 +294,7 @@ mod tests {
             is_disk_slow,
             ..MemberCondition::default()
         };
-        assert_eq!(faulty([true, false, false].map(condition)), "a");
-        assert_eq!(faulty([true, true, false].map(condition)), "");
+        assert_eq!(faulty_members([true, false, false].map(condition)), "a");
+        assert_eq!(faulty_members([true, true, false].map(condition)), "");
     }
 }

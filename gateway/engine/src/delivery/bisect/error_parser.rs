@@ -40,7 +40,7 @@ enum RejectionRule<'w> {
 
 impl<'w> RejectionRules<'w> {
     /// Parses an error message.
-    pub(crate) fn read(payload_format: PayloadFormat, words: &'w str) -> Self {
+    pub(crate) fn read(payload_format: PayloadFormat, message: &'w str) -> Self {
         let mut rules = Vec::new();
         match payload_format.signal() {
             Signal::Traces => {
@@ -48,10 +48,10 @@ impl<'w> RejectionRules<'w> {
                     ("trace ids must be 128 bit", RejectionRule::TraceId),
                     ("span ids must be 64 bit", RejectionRule::SpanId),
                 ];
-                let said = known.into_iter().filter(|(text, _)| words.contains(text));
-                rules.extend(said.map(|(_, rule)| rule));
+                let mentioned = known.into_iter().filter(|(text, _)| message.contains(text));
+                rules.extend(mentioned.map(|(_, rule)| rule));
             }
-            Signal::Logs => read_loki(words, &mut rules),
+            Signal::Logs => parse_loki_rules(message, &mut rules),
             Signal::Metrics => {
                 for (before, between) in [
                     ("affected sample has timestamp ", " and is from series "),
@@ -59,9 +59,9 @@ impl<'w> RejectionRules<'w> {
                     ("err: out of bounds. timestamp=", ", series="),
                     ("err: too old sample. timestamp=", ", series="),
                 ] {
-                    for (_, after) in found(words, before) {
+                    for (_, after) in split_at_matches(message, before) {
                         if let Some((time, series)) = after.split_once(between)
-                            && let Some(time) = milliseconds(time)
+                            && let Some(time) = parse_unix_milliseconds(time)
                         {
                             rules.push(RejectionRule::Sample(time, series.trim()));
                         }
@@ -69,6 +69,7 @@ impl<'w> RejectionRules<'w> {
                 }
             }
         }
+
         Self { rules }
     }
 
@@ -78,22 +79,23 @@ impl<'w> RejectionRules<'w> {
     }
 
     /// The numbers of the items in a request that match a rule.
-    pub(crate) fn of(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
-        let any = |fits: &dyn Fn(&RejectionRule<'w>) -> bool| self.rules.iter().any(fits);
+    pub(crate) fn matching_items(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
+        let any = |is_match: &dyn Fn(&RejectionRule<'w>) -> bool| self.rules.iter().any(is_match);
         let mut items = Vec::new();
         let mut item = 0;
-        let mut judge = |is_match: bool| {
+        let mut record_match = |is_match: bool| {
             if is_match {
                 items.push(item);
             }
             item += 1;
         };
+
         match payload_format {
             PayloadFormat::Otlp(Signal::Traces) => {
                 let resources = protos::resources(body);
                 let scopes = resources.flat_map(|resource| resource.scopes());
                 for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
-                    judge(any(&|rule| match rule {
+                    record_match(any(&|rule| match rule {
                         RejectionRule::TraceId => is_invalid_id(span.trace_id(), 16),
                         RejectionRule::SpanId => is_invalid_id(span.span_id(), 8),
                         _ => false,
@@ -102,19 +104,19 @@ impl<'w> RejectionRules<'w> {
             }
             PayloadFormat::Loki => {
                 for stream in loki::streams(body) {
-                    let is_this = |labels: &str| stream.labels() == labels.as_bytes();
+                    let has_labels = |labels: &str| stream.labels() == labels.as_bytes();
                     for entry in stream.entries() {
                         let time = u64::try_from(entry.timestamp_nanoseconds()).unwrap_or(0);
                         let second = time / 1_000_000_000;
-                        judge(any(&|rule| match rule {
+                        record_match(any(&|rule| match rule {
                             RejectionRule::Longer(bytes) => entry.line().len() as u64 > *bytes,
                             RejectionRule::Before(bound) => second < *bound,
                             RejectionRule::After(bound) => second > *bound,
-                            RejectionRule::At(labels, at) => second == *at && is_this(labels),
+                            RejectionRule::At(labels, at) => second == *at && has_labels(labels),
                             RejectionRule::Behind(labels, bound) => {
-                                second < *bound && is_this(labels)
+                                second < *bound && has_labels(labels)
                             }
-                            RejectionRule::Stream(labels) => is_this(labels),
+                            RejectionRule::Stream(labels) => has_labels(labels),
                             _ => false,
                         }));
                     }
@@ -124,31 +126,34 @@ impl<'w> RejectionRules<'w> {
                 for series in prometheus::series(body) {
                     // Go formats a series with the metric name either before the braces or within
                     // them.
-                    let mut shown: Option<[String; 2]> = None;
-                    let mut is_this = |text: &str| {
-                        let shown = shown.get_or_insert_with(|| format_series(series.labels()));
-                        shown.iter().any(|shown| {
-                            let rest = text.strip_prefix(shown.as_str());
+                    let mut formatted: Option<[String; 2]> = None;
+                    let mut has_labels = |text: &str| {
+                        let formatted =
+                            formatted.get_or_insert_with(|| format_series(series.labels()));
+                        formatted.iter().any(|formatted| {
+                            let rest = text.strip_prefix(formatted.as_str());
                             rest.is_some_and(|rest| !rest.starts_with(is_in_name))
                         })
                     };
+
                     let times = series.samples().map(|sample| sample.timestamp);
                     let times: Vec<i64> = times.collect();
                     let histograms = series.items() - times.len() as u64;
                     for time in times {
                         let is_match = self.rules.iter().any(|rule| match rule {
                             RejectionRule::Sample(at, text) => {
-                                u64::try_from(time) == Ok(*at) && is_this(text)
+                                u64::try_from(time) == Ok(*at) && has_labels(text)
                             }
                             _ => false,
                         });
-                        judge(is_match);
+                        record_match(is_match);
                     }
-                    (0..histograms).for_each(|_| judge(false));
+                    (0..histograms).for_each(|_| record_match(false));
                 }
             }
             PayloadFormat::Otlp(_) | PayloadFormat::OtlpProfiles | PayloadFormat::Profile => {}
         }
+
         items
     }
 }
@@ -158,9 +163,12 @@ impl<'w> RejectionRules<'w> {
 const LIKE: &str = " errors like: ";
 
 /// Splits an error message by cause, and returns the reason and the text of each.
-pub(crate) fn split_by_reason(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
-    let Some((_, mut rest)) = words.split_once(LIKE) else {
-        return vec![(look_up(signal, words).reason, words.to_owned())];
+pub(crate) fn split_by_reason(
+    signal: Signal,
+    message: &str,
+) -> Vec<(Option<&'static str>, String)> {
+    let Some((_, mut rest)) = message.split_once(LIKE) else {
+        return vec![(look_up(signal, message).reason, message.to_owned())];
     };
     let mut found: Vec<(Option<&'static str>, String)> = Vec::new();
     let mut add = |one: &str| {
@@ -173,10 +181,10 @@ pub(crate) fn split_by_reason(signal: Signal, words: &str) -> Vec<(Option<&'stat
             None => found.push((reason, one.to_owned())),
         }
     };
-    while let Some((one, behind)) = rest.split_once(LIKE) {
+    while let Some((one, after)) = rest.split_once(LIKE) {
         let one = one.trim_end_matches(|digit: char| digit.is_ascii_digit());
         add(one.trim_end_matches("; "));
-        rest = behind;
+        rest = after;
     }
     add(rest);
     found
@@ -196,33 +204,35 @@ fn is_invalid_id(id: &[u8], bytes: usize) -> bool {
 
 /// Parses Loki's errors (`pkg/validation/validate.go`, `pkg/ingester/stream.go`). They name every
 /// line that the distributor rejects, and some that the ingester rejects.
-fn read_loki<'w>(words: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
+fn parse_loki_rules<'w>(message: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
     // The quoted labels of a stream precede its error.
-    let stream = |before: &'w str| {
+    let stream_labels = |before: &'w str| {
         let (_, labels) = before.trim_end().rsplit_once("stream '")?;
         labels.strip_suffix('\'')
     };
-    let oldest = |after: &'w str| {
+    let oldest_acceptable = |after: &'w str| {
         let (_, time) = after.split_once("oldest acceptable timestamp is: ")?;
-        seconds(time)
+        parse_unix_seconds(time)
     };
-    for (before, after) in found(words, "has timestamp too old: ") {
-        rules.extend(oldest(after).map(RejectionRule::Before));
-        let at = stream(before).zip(seconds(after));
+
+    for (before, after) in split_at_matches(message, "has timestamp too old: ") {
+        rules.extend(oldest_acceptable(after).map(RejectionRule::Before));
+        let at = stream_labels(before).zip(parse_unix_seconds(after));
         rules.extend(at.map(|(labels, time)| RejectionRule::At(labels, time)));
     }
-    for (before, after) in found(words, "has timestamp too new: ") {
-        rules.extend(seconds(after).map(RejectionRule::After));
-        let at = stream(before).zip(seconds(after));
+    for (before, after) in split_at_matches(message, "has timestamp too new: ") {
+        rules.extend(parse_unix_seconds(after).map(RejectionRule::After));
+        let at = stream_labels(before).zip(parse_unix_seconds(after));
         rules.extend(at.map(|(labels, time)| RejectionRule::At(labels, time)));
     }
-    for (_, after) in found(words, "entry too far behind, ") {
+    for (_, after) in split_at_matches(message, "entry too far behind, ") {
         let labels = after.split_once("for stream: ").map(|(_, labels)| labels);
-        let behind = labels.zip(oldest(after));
+        let behind = labels.zip(oldest_acceptable(after));
         rules.extend(behind.map(|(labels, time)| RejectionRule::Behind(labels.trim(), time)));
     }
+
     for text in ["max entry size '", "Max entry size '"] {
-        for (_, after) in found(words, text) {
+        for (_, after) in split_at_matches(message, text) {
             let bytes = after
                 .split('\'')
                 .next()
@@ -230,39 +240,49 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
             rules.extend(bytes.map(RejectionRule::Longer));
         }
     }
+
     for text in [
         "has label value too long",
         "has label name too long",
         "has duplicate label name",
     ] {
-        let streams = found(words, text).filter_map(|(before, _)| stream(before));
+        let streams =
+            split_at_matches(message, text).filter_map(|(before, _)| stream_labels(before));
         rules.extend(streams.map(RejectionRule::Stream));
     }
-    for (before, _) in found(words, " label names; limit ") {
+    for (before, _) in split_at_matches(message, " label names; limit ") {
         let before = before.trim_end_matches(|digit: char| digit.is_ascii_digit());
-        let labels = before.strip_suffix("has ").and_then(stream);
+        let labels = before.strip_suffix("has ").and_then(stream_labels);
         rules.extend(labels.map(RejectionRule::Stream));
     }
 }
 
 /// The text before and after each occurrence of `text`.
-fn found<'w>(words: &'w str, text: &'static str) -> impl Iterator<Item = (&'w str, &'w str)> {
-    let indexes = words.match_indices(text);
-    indexes.map(move |(index, _)| (&words[..index], &words[index + text.len()..]))
+fn split_at_matches<'w>(
+    message: &'w str,
+    text: &'static str,
+) -> impl Iterator<Item = (&'w str, &'w str)> {
+    let indexes = message.match_indices(text);
+    indexes.map(move |(index, _)| (&message[..index], &message[index + text.len()..]))
 }
 
 /// Parses the RFC 3339 timestamp at the start of a string.
-fn time(text: &str) -> Option<SystemTime> {
+fn parse_timestamp(text: &str) -> Option<SystemTime> {
     let end = text.find('Z')?;
     humantime::parse_rfc3339(text.get(..=end)?).ok()
 }
 
-fn seconds(text: &str) -> Option<u64> {
-    Some(time(text)?.duration_since(UNIX_EPOCH).ok()?.as_secs())
+fn parse_unix_seconds(text: &str) -> Option<u64> {
+    Some(
+        parse_timestamp(text)?
+            .duration_since(UNIX_EPOCH)
+            .ok()?
+            .as_secs(),
+    )
 }
 
-fn milliseconds(text: &str) -> Option<u64> {
-    let since = time(text)?.duration_since(UNIX_EPOCH).ok()?;
+fn parse_unix_milliseconds(text: &str) -> Option<u64> {
+    let since = parse_timestamp(text)?.duration_since(UNIX_EPOCH).ok()?;
     u64::try_from(since.as_millis()).ok()
 }
 
@@ -273,7 +293,8 @@ fn is_in_name(letter: char) -> bool {
 
 /// Formats a series as Go does: `{__name__="up", job="a"}`, and `up{job="a"}` since 2024.
 fn format_series(labels: prometheus::Labels<'_>) -> [String; 2] {
-    let (mut all, mut others) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut others = Vec::new();
     for (name, value) in labels.iter() {
         let pair = format!("{name}={value:?}");
         if name != "__name__" {
@@ -308,7 +329,8 @@ mod tests {
             writer.end_stream(labels);
         }
         let body = writer.finish().0.into();
-        for (words, expected) in [
+
+        for (message, expected) in [
             (
                 "entry for stream '{job=\"a\"}' has timestamp too old: 1970-01-02T00:00:00Z, oldest \
                  acceptable timestamp is: 1970-01-04T00:00:00Z",
@@ -338,24 +360,28 @@ mod tests {
             ),
             ("entry too far behind, oldest is\nnow", &[]),
         ] {
-            let rules = RejectionRules::read(PayloadFormat::Loki, words);
-            assert_eq!(rules.of(PayloadFormat::Loki, &body), expected, "{words}");
+            let rules = RejectionRules::read(PayloadFormat::Loki, message);
+            assert_eq!(
+                rules.matching_items(PayloadFormat::Loki, &body),
+                expected,
+                "{message}"
+            );
         }
     }
 
     #[test]
     fn splits_combined_loki_errors_by_reason() {
-        let said = "1 errors like: stream '{a=\"b\"}' has label value too long: 'x'; 12 errors like: entry for \
+        let message = "1 errors like: stream '{a=\"b\"}' has label value too long: 'x'; 12 errors like: entry for \
                     stream '{a=\"c\"}' has timestamp too new: 1970-01-03T00:00:00Z; 1 errors like: stream \
                     '{a=\"d\"}' has label value too long: 'y'\n";
-        let long = "stream '{a=\"b\"}' has label value too long: 'x'; stream '{a=\"d\"}' has label value too \
+        let too_long = "stream '{a=\"b\"}' has label value too long: 'x'; stream '{a=\"d\"}' has label value too \
                     long: 'y'\n";
-        let new = "entry for stream '{a=\"c\"}' has timestamp too new: 1970-01-03T00:00:00Z";
+        let too_new = "entry for stream '{a=\"c\"}' has timestamp too new: 1970-01-03T00:00:00Z";
         let expected = vec![
-            (Some("label_value_too_long"), long.to_owned()),
-            (Some("too_far_in_future"), new.to_owned()),
+            (Some("label_value_too_long"), too_long.to_owned()),
+            (Some("too_far_in_future"), too_new.to_owned()),
         ];
-        assert_eq!(split_by_reason(Signal::Logs, said), expected);
+        assert_eq!(split_by_reason(Signal::Logs, message), expected);
         let other: Vec<(Option<&'static str>, String)> = vec![(None, "no".to_owned())];
         assert_eq!(split_by_reason(Signal::Logs, "no"), other);
     }
@@ -375,16 +401,20 @@ mod tests {
         }
         let body = writer.take().0.into();
         for series in [r#"{__name__="up", job="b"}"#, r#"up{job="b"}"#] {
-            for words in [
+            for message in [
                 "user=a: ... (err-mimir-sample-out-of-order). The affected sample has timestamp \
                  1970-01-01T00:00:02Z and is from series ",
                 "user=a: err: out of order sample. timestamp=1970-01-01T00:00:02Z, series=",
                 "user=a: err: out of bounds. timestamp=1970-01-01T00:00:02Z, \
                  tsdbHeadMaxTimestamp=1970-01-02T00:00:00Z, series=",
             ] {
-                let words = format!("{words}{series}");
-                let rules = RejectionRules::read(PayloadFormat::Prometheus, &words);
-                assert_eq!(rules.of(PayloadFormat::Prometheus, &body), [3], "{words}");
+                let message = format!("{message}{series}");
+                let rules = RejectionRules::read(PayloadFormat::Prometheus, &message);
+                assert_eq!(
+                    rules.matching_items(PayloadFormat::Prometheus, &body),
+                    [3],
+                    "{message}"
+                );
             }
         }
     }
@@ -418,8 +448,9 @@ mod tests {
         let body: Bytes = ExportTraceServiceRequest { resource_spans }
             .encode_to_vec()
             .into();
+
         let payload_format = PayloadFormat::Otlp(Signal::Traces);
-        for (words, expected) in [
+        for (message, expected) in [
             ("trace ids must be 128 bit, received 64 bits", &[1, 4][..]),
             (
                 "span ids must be 64 bit and not all zero, received 32 bits",
@@ -428,9 +459,9 @@ mod tests {
             ("no", &[]),
         ] {
             assert_eq!(
-                RejectionRules::read(payload_format, words).of(payload_format, &body),
+                RejectionRules::read(payload_format, message).matching_items(payload_format, &body),
                 expected,
-                "{words}"
+                "{message}"
             );
         }
     }

@@ -56,7 +56,8 @@ struct LocatedRun {
 impl ItemOrder {
     /// The items of these records in their original order.
     pub(crate) fn new(records: impl IntoIterator<Item = Vec<ItemRun>>, by_series: bool) -> Self {
-        let (mut runs, mut runs_of) = (Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut runs_of = Vec::new();
         let mut firsts = HashMap::new();
         for (record, found) in records.into_iter().enumerate() {
             for run in found {
@@ -87,7 +88,7 @@ impl ItemOrder {
         apart: impl Fn(u64, u64) -> bool,
     ) -> u64 {
         let is_apart = |item: u32| apart(u64::from(item), self.run(item).identity);
-        let mut keyed: Vec<(bool, u32, u32)> = self.items[range(indexes)]
+        let mut keyed: Vec<(bool, u32, u32)> = self.items[to_usize_range(indexes)]
             .iter()
             .map(|item| {
                 let series = if self.by_series {
@@ -100,7 +101,7 @@ impl ItemOrder {
             .collect();
         keyed.sort_unstable();
         let begins = keyed.partition_point(|(is_apart, ..)| !is_apart) as u64;
-        for (index, (.., item)) in self.items[range(indexes)].iter_mut().zip(keyed) {
+        for (index, (.., item)) in self.items[to_usize_range(indexes)].iter_mut().zip(keyed) {
             *index = item;
         }
         indexes.start + begins
@@ -112,7 +113,7 @@ impl ItemOrder {
         indexes: &Range<u64>,
         is_match: impl Fn(u64, u64) -> bool,
     ) -> bool {
-        let mut items = self.items[range(indexes)].iter();
+        let mut items = self.items[to_usize_range(indexes)].iter();
         items.any(|item| is_match(u64::from(*item), self.run(*item).identity))
     }
 
@@ -129,7 +130,7 @@ impl ItemOrder {
 
     /// The item numbers in a range, ascending.
     pub(crate) fn items(&self, indexes: &Range<u64>) -> Vec<u64> {
-        let mut items: Vec<u64> = self.items[range(indexes)]
+        let mut items: Vec<u64> = self.items[to_usize_range(indexes)]
             .iter()
             .map(|item| u64::from(*item))
             .collect();
@@ -163,7 +164,7 @@ impl ItemOrder {
 
     /// The identity of each item in a range.
     pub(crate) fn origins(&self, indexes: &Range<u64>) -> impl Iterator<Item = u64> {
-        let items = self.items[range(indexes)].iter();
+        let items = self.items[to_usize_range(indexes)].iter();
         items.map(|item| self.run(*item).identity)
     }
 
@@ -185,7 +186,8 @@ impl ItemOrder {
 
     fn boundary(&self, index: u64) -> SplitBoundary {
         let [before, item] = [index - 1, index].map(|index| self.items[index as usize]);
-        let (one, other) = (self.run(before), self.run(item));
+        let one = self.run(before);
+        let other = self.run(item);
         if self.by_series {
             let record = |run: &LocatedRun| self.runs[run.first as usize].record;
             return if one.first == other.first {
@@ -210,7 +212,7 @@ impl ItemOrder {
     }
 }
 
-fn range(indexes: &Range<u64>) -> Range<usize> {
+fn to_usize_range(indexes: &Range<u64>) -> Range<usize> {
     indexes.start as usize..indexes.end as usize
 }
 
@@ -218,7 +220,7 @@ fn range(indexes: &Range<u64>) -> Range<usize> {
 mod tests {
     use super::*;
 
-    fn run(identity: u64, items: u64, boundary: SplitBoundary) -> ItemRun {
+    fn item_run(identity: u64, items: u64, boundary: SplitBoundary) -> ItemRun {
         ItemRun {
             identity,
             items,
@@ -244,7 +246,7 @@ mod tests {
             let records = records.iter().map(|runs| {
                 let runs = runs.iter().map(|(items, boundary)| {
                     identity += 1;
-                    run(identity, *items, *boundary)
+                    item_run(identity, *items, *boundary)
                 });
                 runs.collect()
             });
@@ -259,7 +261,7 @@ mod tests {
         // Two scrapes of three series.
         let scrape = || {
             (1..=3)
-                .map(|series| run(series, 1, SplitBoundary::Origin))
+                .map(|series| item_run(series, 1, SplitBoundary::Origin))
                 .collect()
         };
         let mut item_order = ItemOrder::new([scrape(), scrape()], true);

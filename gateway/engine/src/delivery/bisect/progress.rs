@@ -133,14 +133,15 @@ impl RequestProgress {
         loop {
             // Suspects that have not been sent yet go first, because they may be valid by now.
             let is_suspect = |sub: &SubRequest| sub.route == SendRoute::Suspect;
-            let new = self.pending.iter().position(is_suspect);
-            let new = new
+            let new_suspect = self.pending.iter().position(is_suspect);
+            let new_suspect = new_suspect
                 .filter(|index| in_flight.is_empty() && self.pending[*index].rejection.is_none());
-            let index = new.or_else(|| self.next_unblocked(&order, in_flight))?;
+            let index = new_suspect.or_else(|| self.next_unblocked(&order, in_flight))?;
             let mut sub = self.pending.remove(index)?;
             if sub.route == SendRoute::Main {
                 sub.route = SendRoute::Bisect;
             }
+
             let resolved = match self.rejected {
                 0 => self.resolved.max(DEFAULT_SPACING),
                 _ => self.resolved,
@@ -156,6 +157,7 @@ impl RequestProgress {
                 self.halve(&sub, at);
                 continue;
             }
+
             return Some(sub);
         }
     }
@@ -490,7 +492,7 @@ mod tests {
     };
 
     /// Bisects a request with these invalid items. Returns the ranges sent and the ranges lost.
-    fn bisect(items: u64, invalid: &[u64]) -> (Vec<Range<u64>>, Vec<Range<u64>>) {
+    fn run_bisection(items: u64, invalid: &[u64]) -> (Vec<Range<u64>>, Vec<Range<u64>>) {
         let run = ItemRun {
             identity: 1,
             items,
@@ -525,7 +527,7 @@ mod tests {
     fn finds_one_invalid_item_in_logarithmic_requests() {
         for items in 1..=64 {
             for invalid in 0..items {
-                let (sent, lost) = bisect(items, &[invalid]);
+                let (sent, lost) = run_bisection(items, &[invalid]);
                 let only = invalid..invalid + 1;
                 assert!(lost.iter().eq([&only]), "{items} {invalid}: {lost:?}");
                 let most = 2 * (items.ilog2() as usize + 1) + 4;
@@ -540,7 +542,7 @@ mod tests {
             [(1000, 140, 3), (100, 1000, 3), (10, 5500, 4), (2, 9000, 3)]
         {
             let invalid: Vec<u64> = (0..8192).filter(|item| item % every == 7 % every).collect();
-            let (sent, lost) = bisect(8192, &invalid);
+            let (sent, lost) = run_bisection(8192, &invalid);
             let lost: Vec<u64> = lost.into_iter().flatten().collect();
             assert_eq!(lost, invalid, "one in {every}");
             let items: u64 = sent.iter().map(|range| range.end - range.start).sum();

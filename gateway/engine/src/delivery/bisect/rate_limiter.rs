@@ -54,13 +54,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn allows_200_requests_per_second() {
-        let (bisection_limiter, began) = (BisectionRateLimiter::default(), Instant::now());
+        let bisection_limiter = BisectionRateLimiter::default();
+        let start = Instant::now();
         let ask = async || {
             let _turn = bisection_limiter.turn().await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         };
         futures::future::join_all((0..400).map(|_| ask())).await;
-        let took = began.elapsed();
+        let took = start.elapsed();
         let expected = Duration::from_millis(1990)..Duration::from_millis(2100);
         assert!(expected.contains(&took), "{took:?}");
     }

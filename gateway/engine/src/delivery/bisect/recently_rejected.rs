@@ -50,13 +50,13 @@ impl RecentlyRejected {
     pub(crate) fn cited(&self) -> Option<&str> {
         let cited = self.cited.as_ref();
         let cited = cited.filter(|(_, since)| since.elapsed() < MEMORY);
-        cited.map(|(words, _)| words.as_str())
+        cited.map(|(message, _)| message.as_str())
     }
 
     /// Remembers an error message that cites a rule.
-    pub(crate) fn cite(&mut self, words: &str) {
-        self.changes += u64::from(self.cited() != Some(words));
-        self.cited = Some((words.to_owned(), Instant::now()));
+    pub(crate) fn cite(&mut self, message: &str) {
+        self.changes += u64::from(self.cited() != Some(message));
+        self.cited = Some((message.to_owned(), Instant::now()));
     }
 
     /// A number that changes whenever the suspects do.
@@ -83,13 +83,14 @@ impl RecentlyRejected {
         item_order: &ItemOrder,
         items: u64,
         refused: impl IntoIterator<Item = (&'r Range<u64>, bool)>,
-        open: impl IntoIterator<Item = &'r Range<u64>>,
+        unresolved: impl IntoIterator<Item = &'r Range<u64>>,
     ) {
         let mut counts: HashMap<u64, (u64, u64)> = HashMap::new();
-        let open = open
+        let unresolved = unresolved
             .into_iter()
             .flat_map(|indexes| item_order.origins(indexes));
-        let open: HashSet<u64> = open.collect();
+        let unresolved: HashSet<u64> = unresolved.collect();
+
         for identity in item_order.origins(&(0..items)) {
             counts.entry(identity).or_default().0 += 1;
         }
@@ -103,22 +104,25 @@ impl RecentlyRejected {
                 }
             }
         }
+
         let now = Instant::now();
         if counts.values().all(|(_, refused)| *refused == 0) {
             // Nothing was found, so one of the accepted origins may be the cause.
             self.good.clear();
         }
-        for (identity, (all, refused)) in counts {
+
+        for (identity, (total, refused)) in counts {
             if refused > 0 {
                 self.good.remove(&identity);
-            } else if self.good.len() < SUSPECTS_MAX && !open.contains(&identity) {
+            } else if self.good.len() < SUSPECTS_MAX && !unresolved.contains(&identity) {
                 self.good.insert(identity, now);
             }
-            if open.contains(&identity) && refused == 0 {
+            if unresolved.contains(&identity) && refused == 0 {
                 continue;
             }
+
             let was_known = self.known.contains_key(&identity);
-            if refused * 2 > all {
+            if refused * 2 > total {
                 if was_known || self.known.len() < SUSPECTS_MAX {
                     let since = self.known.entry(identity).or_insert(now);
                     // The rejection is confirmed, so an expired entry is renewed.
@@ -131,6 +135,7 @@ impl RecentlyRejected {
             }
             self.changes += u64::from(was_known != self.known.contains_key(&identity));
         }
+
         for known in [&mut self.known, &mut self.good] {
             if known.len() >= SUSPECTS_MAX {
                 known.retain(|_, since| since.elapsed() < MEMORY);

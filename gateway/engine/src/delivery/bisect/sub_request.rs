@@ -140,14 +140,14 @@ impl SubRequest {
     /// Whether the rejection being searched for has this cause.
     pub(super) fn is_rejected_for(&self, fault: RejectionCause) -> bool {
         let rejection = self.rejection.as_ref();
-        rejection.is_some_and(|rejection| rejection.fault == fault)
+        rejection.is_some_and(|rejection| rejection.cause == fault)
     }
 
     /// Whether the rejection being searched for is about a timestamp.
     pub(super) fn is_rejected_for_timestamp(&self) -> bool {
         self.rejection
             .as_ref()
-            .is_some_and(|rejection| rejection.fault.is_timestamp())
+            .is_some_and(|rejection| rejection.cause.is_timestamp())
     }
 
     /// The finest boundary at which a split is useful. If a series' newest sample is rejected for

@@ -39,9 +39,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_newest_sample_of_each_series_is_kept() {
+    fn only_the_newest_sample_of_each_series_remains() {
         let [a, b] = ["a", "b"].map(|name| {
-            let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+            let mut labels = LabelSet::new();
+            let mut encoded = Vec::new();
             labels.push("__name__", name);
             labels.encode(&mut encoded).unwrap();
             encoded

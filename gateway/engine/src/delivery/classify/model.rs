@@ -119,15 +119,15 @@ pub(super) fn find_error(
 impl ErrorMeaning {
     /// What is known about the rejected items. Nothing is, if the error is not a rejection.
     pub(super) fn to_rejection(self) -> KnownRejection {
-        let (reason, rest, fault) = match self {
-            Self::Rejected(reason, rest, cause) => (reason, rest, cause),
+        let (reason, valid_items, cause) = match self {
+            Self::Rejected(reason, valid_items, cause) => (reason, valid_items, cause),
             Self::Ancillary => ("invalid", ValidItemsOutcome::Stored, RejectionCause::Item),
             _ => return KnownRejection::default(),
         };
         KnownRejection {
             reason: Some(reason),
-            rest,
-            fault,
+            valid_items,
+            cause,
         }
     }
 
@@ -147,7 +147,7 @@ impl ErrorMeaning {
             Self::Rejected(..) | Self::Ancillary => {
                 let rejection = Rejection {
                     message,
-                    said: error.to_owned(),
+                    full_message: error.to_owned(),
                     ..Rejection::default()
                 };
                 DeliveryVerdict::Refused(rejection.known(self.to_rejection()))

@@ -55,9 +55,9 @@ pub struct KnownRejection {
     /// The reason for the ledger, if the message is recognised.
     pub reason: Option<&'static str>,
     /// What happened to the valid items.
-    pub rest: ValidItemsOutcome,
+    pub valid_items: ValidItemsOutcome,
     /// The cause.
-    pub fault: RejectionCause,
+    pub cause: RejectionCause,
 }
 
 /// Looks up the message of a rejection in the models of this signal's backends.
@@ -71,12 +71,13 @@ pub fn look_up(signal: Signal, message: &str) -> KnownRejection {
 /// Empties the values of the label sets that a message quotes, such as `{error="no org id"}`. They
 /// are a client's data and must not decide how the response is classified.
 pub(super) fn without_label_values(message: &str) -> String {
-    let (mut kept, mut is_in_labels) = (String::new(), false);
+    let mut stripped = String::new();
+    let mut is_in_labels = false;
     let mut characters = message.chars();
     while let Some(character) = characters.next() {
         match character {
             '{' | '}' => is_in_labels = character == '{',
-            '"' if is_in_labels && kept.ends_with('=') => {
+            '"' if is_in_labels && stripped.ends_with('=') => {
                 let mut rest = characters.clone();
                 let mut is_escaped = false;
                 let is_closed = rest.any(|next| {
@@ -87,14 +88,14 @@ pub(super) fn without_label_values(message: &str) -> String {
                 // Backends truncate long label sets, and the message continues after them.
                 if is_closed && rest.as_str().starts_with([',', '}']) {
                     characters = rest;
-                    kept.push('"');
+                    stripped.push('"');
                 }
             }
             _ => {}
         }
-        kept.push(character);
+        stripped.push(character);
     }
-    kept
+    stripped
 }
 
 #[cfg(test)]
@@ -105,7 +106,7 @@ mod tests {
     fn error_of_another_signal_is_unknown() {
         let unknown = look_up(Signal::Traces, "out of order sample");
         assert_eq!(unknown, KnownRejection::default());
-        assert_eq!(unknown.rest, ValidItemsOutcome::Unknown);
+        assert_eq!(unknown.valid_items, ValidItemsOutcome::Unknown);
     }
 
     #[test]

@@ -166,7 +166,7 @@ impl WriteResponse {
         match written {
             Some(count) if count < self.items => {
                 rejection.stored = Some(count);
-                rejection.rest = ValidItemsOutcome::Stored;
+                rejection.valid_items = ValidItemsOutcome::Stored;
             }
             Some(_) if is_ancillary => return ResponseClass::Known(DeliveryVerdict::Delivered),
             None if is_ancillary => {
@@ -185,7 +185,7 @@ impl WriteResponse {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &'static str) -> WriteResponse {
+    fn write_response(status: u16, body: &'static str) -> WriteResponse {
         WriteResponse {
             sent: Version::V1,
             items: 5,
@@ -196,8 +196,8 @@ mod tests {
         }
     }
 
-    fn word(judgement: &ResponseClass) -> &'static str {
-        match judgement {
+    fn class_name(class: &ResponseClass) -> &'static str {
+        match class {
             ResponseClass::UnknownMessage { .. } => "unknown message",
             ResponseClass::ExemplarRejected { .. } => "exemplar",
             ResponseClass::Known(DeliveryVerdict::Delivered) => "delivered",
@@ -218,10 +218,10 @@ mod tests {
     #[test]
     fn written_count_decides_after_an_exemplar_error() {
         for (written, expected) in [(5, "delivered"), (2, "invalid")] {
-            let mut response = answer(400, "out of order exemplar for series {}");
+            let mut response = write_response(400, "out of order exemplar for series {}");
             response.sent = Version::V2;
             response.headers.insert(WRITTEN[0], written.into());
-            assert_eq!(word(&response.classify()), expected);
+            assert_eq!(class_name(&response.classify()), expected);
         }
     }
 
@@ -239,8 +239,8 @@ mod tests {
                 499..600 => "unanswered",
                 _ => "refused",
             };
-            let found = answer(status, "").classify();
-            assert_eq!(word(&found), expected, "{status}");
+            let class = write_response(status, "").classify();
+            assert_eq!(class_name(&class), expected, "{status}");
         }
     }
 
@@ -282,23 +282,23 @@ mod tests {
                 ValidItemsOutcome::Unknown,
             ),
         ] {
-            let judgement = answer(400, body).classify();
-            assert_eq!(word(&judgement), expected, "{body}");
-            if let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = judgement {
-                assert_eq!(refused.rest, rest, "{body}");
+            let class = write_response(400, body).classify();
+            assert_eq!(class_name(&class), expected, "{body}");
+            if let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = class {
+                assert_eq!(refused.valid_items, rest, "{body}");
             }
         }
     }
 
     #[test]
     fn proxy_errors_pause_instead_of_rejecting_data() {
-        let go = answer(400, "Client sent an HTTP request to an HTTPS server.\n");
-        assert_eq!(word(&go.classify()), "pause");
-        let mut page = answer(400, "<html><title>400 No required SSL certificate was sent");
-        assert_eq!(word(&page.classify()), "invalid");
+        let go = write_response(400, "Client sent an HTTP request to an HTTPS server.\n");
+        assert_eq!(class_name(&go.classify()), "pause");
+        let mut page = write_response(400, "<html><title>400 No required SSL certificate was sent");
+        assert_eq!(class_name(&page.classify()), "invalid");
         let html = "text/html".parse().unwrap();
         page.headers.insert("content-type", html);
-        assert_eq!(word(&page.classify()), "pause");
+        assert_eq!(class_name(&page.classify()), "pause");
     }
 
     #[test]
@@ -315,9 +315,16 @@ mod tests {
             ),
             ("conflict", "unanswered"),
         ] {
-            assert_eq!(word(&answer(500, body).classify()), expected, "{body}");
+            assert_eq!(
+                class_name(&write_response(500, body).classify()),
+                expected,
+                "{body}"
+            );
         }
-        assert_eq!(word(&answer(503, "too old sample").classify()), "retry");
+        assert_eq!(
+            class_name(&write_response(503, "too old sample").classify()),
+            "retry"
+        );
     }
 
     #[test]
@@ -325,30 +332,30 @@ mod tests {
         let body = "exceeded the active series limit, set to 1. 3 series were rejected from this \
                     request of a total of 5 (err-mimir-max-active-series)";
         for retries_429 in [true, false] {
-            let mut answer = answer(429, body);
-            answer.retries_429 = retries_429;
-            assert_eq!(word(&answer.classify()), "series_limit");
+            let mut response = write_response(429, body);
+            response.retries_429 = retries_429;
+            assert_eq!(class_name(&response.classify()), "series_limit");
         }
     }
 
     #[test]
     fn written_count_of_v2_marks_the_rest_as_stored() {
-        let mut answer = answer(400, "out of order sample for series {a=\"b\"}");
-        answer.sent = Version::V2;
+        let mut response = write_response(400, "out of order sample for series {a=\"b\"}");
+        response.sent = Version::V2;
         let name = "x-prometheus-remote-write-samples-written";
-        answer.headers.insert(name, "4".parse().unwrap());
-        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = answer.classify() else {
+        response.headers.insert(name, "4".parse().unwrap());
+        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = response.classify() else {
             panic!("expected a rejection");
         };
         assert_eq!(
-            (refused.rest, refused.stored),
+            (refused.valid_items, refused.stored),
             (ValidItemsOutcome::Stored, Some(4))
         );
     }
 
     #[test]
     fn rate_limit_is_retried_unless_disabled() {
-        let mut limited = answer(429, "");
+        let mut limited = write_response(429, "");
         limited.headers.insert("retry-after", "7".parse().unwrap());
         let ResponseClass::Known(DeliveryVerdict::Retry { after, .. }) = limited.classify() else {
             panic!("expected a retry");
@@ -375,21 +382,21 @@ mod tests {
             (&[("exemplars", "0")], "partial"),
             (&[("samples", "nonsense")], "partial"),
         ] {
-            let mut answer = answer(204, "");
-            answer.sent = Version::V2;
+            let mut response = write_response(204, "");
+            response.sent = Version::V2;
             for (name, value) in headers {
                 let name = format!("x-prometheus-remote-write-{name}-written");
                 let name: http::HeaderName = name.parse().unwrap();
-                answer.headers.insert(name, value.parse().unwrap());
+                response.headers.insert(name, value.parse().unwrap());
             }
-            assert_eq!(word(&answer.classify()), expected, "{headers:?}");
+            assert_eq!(class_name(&response.classify()), expected, "{headers:?}");
         }
-        let mut unknown = answer(415, "");
+        let mut unknown = write_response(415, "");
         unknown.sent = Version::V2;
-        assert_eq!(word(&unknown.classify()), "unknown message");
-        let mut page = answer(200, "<html><body>log in");
+        assert_eq!(class_name(&unknown.classify()), "unknown message");
+        let mut page = write_response(200, "<html><body>log in");
         page.headers
             .insert("content-type", "text/html".parse().unwrap());
-        assert_eq!(word(&page.classify()), "pause");
+        assert_eq!(class_name(&page.classify()), "pause");
     }
 }

@@ -91,14 +91,14 @@ struct BaselineLatency {
 struct ResponseWindow {
     ends: Instant,
     seconds: f64,
-    answers: u32,
+    responses: u32,
     /// Whether the whole window was in use.
     full: bool,
 }
 
 impl AdaptiveConcurrency {
     /// Creates the limit of a signal and tenant, and registers its metric.
-    pub(crate) fn of(
+    pub(crate) fn with_metric(
         metrics: &MetricsRegistry,
         component: &str,
         key: &QueueKey,
@@ -170,21 +170,22 @@ impl AdaptiveConcurrency {
     }
 
     /// Records the latency of a request that the backend processed.
-    pub(crate) fn answered(&self, after: Duration) {
+    pub(crate) fn answered(&self, latency: Duration) {
         let mut state = self.lock();
-        state.round.seconds += after.as_secs_f64();
-        state.round.answers += 1;
+        state.round.seconds += latency.as_secs_f64();
+        state.round.responses += 1;
         if Instant::now() < state.round.ends {
             return;
         }
-        let average = state.round.seconds / f64::from(state.round.answers);
+
+        let average = state.round.seconds / f64::from(state.round.responses);
         let baseline = state
             .baseline
             .get_or_insert_with(|| BaselineLatency::new(average));
-        let slow = baseline.is_slow(average);
+        let is_slow = baseline.is_slow(average);
         baseline.learn(average);
         let length = Duration::from_secs_f64(baseline.mean);
-        if slow {
+        if is_slow {
             state.limit *= SLOW_FACTOR;
         } else if state.round.full && state.ramp.is_none() {
             state.limit += 1.0;
@@ -206,7 +207,7 @@ impl AdaptiveConcurrency {
         }
         if now >= ramp.due {
             ramp.window *= 2;
-            ramp.due = now + ramp.step.mul_f64(0.5 + super::jitter());
+            ramp.due = now + ramp.step.mul_f64(0.5 + super::random_jitter());
         }
         if ramp.window as f64 >= state.limit {
             state.ramp = None;
@@ -281,7 +282,7 @@ impl ResponseWindow {
         Self {
             ends: Instant::now() + length.max(ROUND_MIN),
             seconds: 0.0,
-            answers: 0,
+            responses: 0,
             full: false,
         }
     }
@@ -292,9 +293,9 @@ mod tests {
     use super::*;
 
     /// Runs one round that uses the whole window, with this latency.
-    async fn round(limit: &AdaptiveConcurrency, latency: Duration) {
-        let began = Instant::now();
-        while began.elapsed() < latency.max(ROUND_MIN) {
+    async fn run_round(limit: &AdaptiveConcurrency, latency: Duration) {
+        let start = Instant::now();
+        while start.elapsed() < latency.max(ROUND_MIN) {
             limit.in_use(limit.window());
             tokio::time::sleep(latency).await;
             limit.answered(latency);
@@ -307,7 +308,7 @@ mod tests {
         let limit = AdaptiveConcurrency::new(16, gauge.clone());
         assert_eq!((limit.window(), gauge.get()), (10, 10));
         for _ in 0..20 {
-            round(&limit, Duration::from_millis(20)).await;
+            run_round(&limit, Duration::from_millis(20)).await;
         }
         assert_eq!((limit.window(), gauge.get()), (16, 16));
         drop(limit);
@@ -318,13 +319,13 @@ mod tests {
     async fn slow_responses_shrink_it_to_the_floor() {
         let limit = AdaptiveConcurrency::new(10, Gauge::default());
         for _ in 0..10 {
-            round(&limit, Duration::from_millis(20)).await;
+            run_round(&limit, Duration::from_millis(20)).await;
         }
         let mut latency = Duration::from_millis(20);
         let mut before = limit.window();
         for _ in 0..25 {
             latency *= 2;
-            round(&limit, latency).await;
+            run_round(&limit, latency).await;
             assert!(limit.window() <= before);
             before = limit.window();
         }
@@ -348,7 +349,7 @@ mod tests {
         limit.failed(true);
         limit.failed(false);
         assert_eq!(limit.window(), 1);
-        let began = Instant::now();
+        let start = Instant::now();
         limit.succeeded(Some(Duration::from_secs(3600)));
         assert_eq!(limit.window(), 2, "the first retry succeeded");
         limit.succeeded(None);
@@ -357,9 +358,9 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(100)).await;
             limit.succeeded(None);
         }
-        assert!(began.elapsed() >= Duration::from_secs(1));
+        assert!(start.elapsed() >= Duration::from_secs(1));
         for _ in 0..20 {
-            round(&limit, Duration::from_millis(20)).await;
+            run_round(&limit, Duration::from_millis(20)).await;
         }
         assert_eq!(limit.window(), 8, "the limit grows again");
     }

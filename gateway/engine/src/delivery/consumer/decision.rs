@@ -88,6 +88,7 @@ pub(super) fn decide(
 ) -> (SubRequestAction, SendState) {
     let state = situation.state;
     let sent_newest_only = state.is_verifying() && situation.has_series && !situation.is_late;
+
     match verdict {
         DeliveryVerdict::Delivered if sent_newest_only => (SubRequestAction::ConfirmNewest, state),
         DeliveryVerdict::Delivered => (SubRequestAction::Deliver, state),
@@ -133,16 +134,16 @@ fn decide_rejection(
     situation: &DecisionInput,
 ) -> (SubRequestAction, SendState) {
     let DecisionInput { state, items, .. } = *situation;
-    if rejection.rest == ValidItemsOutcome::Unknown && situation.rejects_everything {
+    if rejection.valid_items == ValidItemsOutcome::Unknown && situation.rejects_everything {
         return (SubRequestAction::Pause, state);
     }
-    let is_rolled_back = rejection.rest == ValidItemsOutcome::Refused;
+    let is_rolled_back = rejection.valid_items == ValidItemsOutcome::Refused;
     if situation.adds_duplicates && items > 1 && !is_rolled_back {
         return (SubRequestAction::DeadLetter(UNCONFIRMED), state);
     }
 
     let stored_nothing = rejection.stored == Some(0);
-    match (situation.cutoff, rejection.rest) {
+    match (situation.cutoff, rejection.valid_items) {
         (Some(cutoff), ValidItemsOutcome::Refused) => {
             return (SubRequestAction::Expire(cutoff), state);
         }
@@ -155,8 +156,8 @@ fn decide_rejection(
         return (SubRequestAction::SplitRecords, state);
     }
 
-    let is_duplicate = rejection.fault.is_timestamp() && state.is_retry();
-    let is_rest_stored = state.is_verifying() || rejection.rest == ValidItemsOutcome::Stored;
+    let is_duplicate = rejection.cause.is_timestamp() && state.is_retry();
+    let is_rest_stored = state.is_verifying() || rejection.valid_items == ValidItemsOutcome::Stored;
     if is_duplicate && is_rest_stored && !situation.is_late {
         let action = match state {
             _ if !situation.has_series || items <= 1 => SubRequestAction::Replayed,
@@ -181,8 +182,8 @@ fn decide_rejection(
         return (action, state);
     }
     let is_over_limit =
-        situation.route == SendRoute::Suspect && rejection.fault == RejectionCause::Origin;
-    match rejection.rest {
+        situation.route == SendRoute::Suspect && rejection.cause == RejectionCause::Origin;
+    match rejection.valid_items {
         ValidItemsOutcome::Stored if !state.is_verifying() && (is_over_limit || stored_nothing) => {
             (SubRequestAction::DeadLetter(rejection.reason), state)
         }
@@ -226,14 +227,17 @@ mod tests {
         ..NEW
     };
 
-    fn with(base: DecisionInput, change: impl FnOnce(&mut DecisionInput)) -> DecisionInput {
+    fn modified_input(
+        base: DecisionInput,
+        change: impl FnOnce(&mut DecisionInput),
+    ) -> DecisionInput {
         let mut situation = base;
         change(&mut situation);
         situation
     }
 
     fn in_state(base: DecisionInput, state: SendState) -> DecisionInput {
-        with(base, |situation| {
+        modified_input(base, |situation| {
             situation.state = state;
             if state.is_verifying() {
                 situation.finest_split = SplitBoundary::Origin;
@@ -241,16 +245,16 @@ mod tests {
         })
     }
 
-    fn rejected(rest: ValidItemsOutcome, fault: RejectionCause) -> DeliveryVerdict {
+    fn rejected(valid_items: ValidItemsOutcome, cause: RejectionCause) -> DeliveryVerdict {
         DeliveryVerdict::Refused(Rejection {
             reason: "why",
-            rest,
-            fault,
+            valid_items,
+            cause,
             ..Rejection::default()
         })
     }
 
-    fn check(table: &[(&DeliveryVerdict, DecisionInput, SubRequestAction, SendState)]) {
+    fn check_decisions(table: &[(&DeliveryVerdict, DecisionInput, SubRequestAction, SendState)]) {
         for (verdict, situation, action, state) in table {
             let decision = decide(verdict, situation);
             assert_eq!(decision, (*action, *state), "{verdict:?} in {situation:?}");
@@ -265,11 +269,11 @@ mod tests {
         let dropped = DeliveryVerdict::Dropped { items: 2, reason: "too_old", message: message() };
         let too_large = DeliveryVerdict::TooLarge { message: message() };
         let verifying = in_state(NEW, Verifying);
-        check(&[
+        check_decisions(&[
             (&DeliveryVerdict::Delivered, NEW, Deliver, Unsent),
             (&DeliveryVerdict::Delivered, verifying, ConfirmNewest, Verifying),
-            (&DeliveryVerdict::Delivered, with(verifying, |s| s.is_late = true), Deliver, Verifying),
-            (&DeliveryVerdict::Delivered, with(verifying, |s| s.has_series = false), Deliver, Verifying),
+            (&DeliveryVerdict::Delivered, modified_input(verifying, |s| s.is_late = true), Deliver, Verifying),
+            (&DeliveryVerdict::Delivered, modified_input(verifying, |s| s.has_series = false), Deliver, Verifying),
             (&partial, NEW, RejectSome(3), Unsent),
             (&partial, verifying, DeadLetter("unconfirmed"), Verifying),
             (&dropped, NEW, Drop(2, "too_old"), Unsent),
@@ -286,9 +290,10 @@ mod tests {
         let limit = rejected(ValidItemsOutcome::Stored, RejectionCause::Origin);
         let prometheus = rejected(ValidItemsOutcome::Refused, RejectionCause::Stale);
         let unknown = rejected(ValidItemsOutcome::Unknown, RejectionCause::Item);
-        let one_series = with(NEW, |s| s.has_several_origins = false);
-        let broken = with(SINGLE, |s| s.rejects_everything = true);
-        check(&[
+        let one_series = modified_input(NEW, |s| s.has_several_origins = false);
+        let broken = modified_input(SINGLE, |s| s.rejects_everything = true);
+
+        check_decisions(&[
             (&mimir, NEW, Narrow, Verifying),
             (&mimir, SINGLE, DeadLetter("why"), Unsent),
             (&mimir, in_state(NEW, Verifying), Narrow, Verifying),
@@ -298,17 +303,17 @@ mod tests {
             (&mimir, in_state(NEW, VerifyingRetry), Bisect, VerifyingRetry),
             (&mimir, in_state(one_series, VerifyingRetry), Replayed, VerifyingRetry),
             (&limit, in_state(SINGLE, MaybeStored), DeadLetter("why"), MaybeStored),
-            (&limit, with(NEW, |s| s.route = SendRoute::Suspect), DeadLetter("why"), Unsent),
-            (&limit, with(NEW, |s| s.has_series = false), Narrow, VerifyingRetry),
+            (&limit, modified_input(NEW, |s| s.route = SendRoute::Suspect), DeadLetter("why"), Unsent),
+            (&limit, modified_input(NEW, |s| s.has_series = false), Narrow, VerifyingRetry),
             (&prometheus, NEW, Narrow, Unsent),
             (&prometheus, SINGLE, DeadLetter("why"), Unsent),
             (&prometheus, in_state(SINGLE, MaybeStored), Replayed, MaybeStored),
-            (&prometheus, with(NEW, |s| s.cutoff = Some(7)), Expire(7), Unsent),
-            (&mimir, with(NEW, |s| s.cutoff = Some(7)), Expire(7), Verifying),
-            (&prometheus, with(NEW, |s| s.is_overtaken = true), SplitRecords, Unsent),
-            (&prometheus, with(in_state(NEW, MaybeStored), |s| s.is_overtaken = true), Narrow, MaybeStored),
-            (&limit, with(NEW, |s| s.adds_duplicates = true), DeadLetter("unconfirmed"), Unsent),
-            (&limit, with(SINGLE, |s| s.adds_duplicates = true), DeadLetter("why"), Unsent),
+            (&prometheus, modified_input(NEW, |s| s.cutoff = Some(7)), Expire(7), Unsent),
+            (&mimir, modified_input(NEW, |s| s.cutoff = Some(7)), Expire(7), Verifying),
+            (&prometheus, modified_input(NEW, |s| s.is_overtaken = true), SplitRecords, Unsent),
+            (&prometheus, modified_input(in_state(NEW, MaybeStored), |s| s.is_overtaken = true), Narrow, MaybeStored),
+            (&limit, modified_input(NEW, |s| s.adds_duplicates = true), DeadLetter("unconfirmed"), Unsent),
+            (&limit, modified_input(SINGLE, |s| s.adds_duplicates = true), DeadLetter("why"), Unsent),
             (&unknown, NEW, Narrow, MaybeStored),
             (&unknown, SINGLE, DeadLetter("why"), Unsent),
             (&unknown, broken, Pause, Unsent),
@@ -319,7 +324,7 @@ mod tests {
     #[test]
     #[rustfmt::skip]
     fn failures() {
-        let (after, message) = (None, String::new);
+        let after = None; let message = String::new;
         let refused = DeliveryVerdict::retry(RetryCause::Unreachable, after, message());
         let failed = DeliveryVerdict::Failed { after, message: message() };
         let unanswered = DeliveryVerdict::Unanswered { after, message: message() };
@@ -327,8 +332,8 @@ mod tests {
         let throttled = DeliveryVerdict::Throttled { after, message: message() };
         let unready = DeliveryVerdict::Unready { message: message() };
         let unavailable = DeliveryVerdict::retry(RetryCause::Unavailable, after, message());
-        let partial = with(SINGLE, |s| s.is_partial_failure = true);
-        check(&[
+        let partial = modified_input(SINGLE, |s| s.is_partial_failure = true);
+        check_decisions(&[
             (&refused, SINGLE, Backoff, Unsent),
             (&unready, NEW, Pause, Unsent),
             (&throttled, NEW, Throttle, MaybeStored),

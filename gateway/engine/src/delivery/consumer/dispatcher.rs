@@ -72,7 +72,7 @@ impl<'a> RequestDispatcher<'a> {
             Ok(reader) => RequestBuilder::new(reader),
             Err(error) => return DispatchEnd::Unreadable(error.into()),
         };
-        let mut this = Self {
+        let mut dispatcher = Self {
             consumer,
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
@@ -84,55 +84,62 @@ impl<'a> RequestDispatcher<'a> {
             is_fast: false,
             end: None,
         };
+
         let mut paused = pin!(consumer.until_paused(true));
         let mut backlog_checked: Option<Instant> = None;
         loop {
-            let is_serial = this.is_serial();
-            if this.end.is_none() {
-                this.start_ready(is_serial);
-                this.start_bisections();
+            let is_serial = dispatcher.is_serial();
+            if dispatcher.end.is_none() {
+                dispatcher.start_ready(is_serial);
+                dispatcher.start_bisections();
             }
-            if this.end.is_some() {
-                this.bisections.end(consumer, state);
-                let is_idle = this.in_flight.is_empty() && this.bisections.running.is_empty();
-                if let Some(end) = this.end.take_if(|_| is_idle) {
+            if dispatcher.end.is_some() {
+                dispatcher.bisections.end(consumer, state);
+                let is_idle =
+                    dispatcher.in_flight.is_empty() && dispatcher.bisections.running.is_empty();
+                if let Some(end) = dispatcher.end.take_if(|_| is_idle) {
                     return end;
                 }
             }
-            let is_sending = this.end.is_none();
+
+            let is_sending = dispatcher.end.is_none();
             let must_wait = consumer.must_wait();
-            let may_read = is_sending && !must_wait && this.has_room();
-            let verified_by = this.bisections.wait_deadline(is_sending && this.is_blocked);
+            let may_read = is_sending && !must_wait && dispatcher.has_room();
+            let verified_by = dispatcher
+                .bisections
+                .wait_deadline(is_sending && dispatcher.is_blocked);
             let wake_at = [
                 must_wait.then(|| Instant::now() + POLL_INTERVAL),
-                (is_serial && this.ready.is_some()).then(|| this.last_start + FAST_RESPONSE),
+                (is_serial && dispatcher.ready.is_some())
+                    .then(|| dispatcher.last_start + FAST_RESPONSE),
             ];
             let wake_at = wake_at.into_iter().flatten().min().filter(|_| is_sending);
+
             tokio::select! {
                 biased;
-                Some(result) = this.in_flight.next() => {
-                    builder.response_time = this.last_start.elapsed();
-                    this.is_fast = builder.response_time < FAST_RESPONSE;
-                    this.main_task_ended(result, state);
+                Some(result) = dispatcher.in_flight.next() => {
+                    builder.response_time = dispatcher.last_start.elapsed();
+                    dispatcher.is_fast = builder.response_time < FAST_RESPONSE;
+                    dispatcher.main_task_ended(result, state);
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
-                    if this.end.is_none() && is_due {
+                    if dispatcher.end.is_none() && is_due {
                         backlog_checked = Some(Instant::now());
-                        consumer.slot.make_way(&consumer.ctx).await;
+                        consumer.slot.redirect_fresh_data(&consumer.ctx).await;
                     }
                 }
-                Some(result) = this.bisections.running.next() => this.bisection_ended(result, state),
+                Some(result) = dispatcher.bisections.running.next() => dispatcher.bisection_ended(result, state),
                 () = stop.cancelled() => {
-                    let finished = timeout(STOP_GRACE, this.finish(state)).await;
+                    let finished = timeout(STOP_GRACE, dispatcher.finish(state)).await;
                     return finished.map_or(DispatchEnd::Aborted, |()| DispatchEnd::Stopped);
                 }
-                () = &mut paused, if is_sending => this.end = Some(DispatchEnd::Paused),
+                () = &mut paused, if is_sending => dispatcher.end = Some(DispatchEnd::Paused),
                 built = builder.next_request(consumer, state), if may_read => match built {
                     Ok((request, progress, permit)) => {
-                        this.ready = Some((OutgoingRequest::new(request, progress), permit));
+                        dispatcher.ready = Some((OutgoingRequest::new(request, progress), permit));
                     }
-                    Err(error) => this.end = Some(DispatchEnd::Unreadable(error)),
+                    Err(error) => dispatcher.end = Some(DispatchEnd::Unreadable(error)),
                 },
-                () = sleep_until_some(verified_by) => this.bisections.interrupt_verifications(consumer),
+                () = sleep_until_some(verified_by) => dispatcher.bisections.interrupt_verifications(consumer),
                 () = sleep_until_some(wake_at) => {}
             }
         }
@@ -140,7 +147,7 @@ impl<'a> RequestDispatcher<'a> {
 
     /// Whether the next request waits for the one in flight because the backend is fast.
     fn is_serial(&self) -> bool {
-        self.consumer.context.payload_format.is_ordered()
+        self.consumer.sender.payload_format.is_ordered()
             && self.is_fast
             && !self.in_flight.is_empty()
             && self.last_start.elapsed() < FAST_RESPONSE
@@ -148,7 +155,7 @@ impl<'a> RequestDispatcher<'a> {
 
     /// Whether another request may be read.
     fn has_room(&self) -> bool {
-        let limit = &self.consumer.context.limit;
+        let limit = &self.consumer.sender.limit;
         limit.in_use(self.in_flight.len());
         self.ready.is_none()
             && self.in_flight.len() < self.consumer.concurrency()
@@ -157,9 +164,10 @@ impl<'a> RequestDispatcher<'a> {
 
     /// Starts the ready request, if it is its turn.
     fn start_ready(&mut self, is_serial: bool) {
-        let sender = &self.consumer.context;
+        let sender = &self.consumer.sender;
         let budget = self.consumer.ctx.services().memory().limit();
         let bytes_max = (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
+
         self.is_blocked = false;
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
@@ -168,6 +176,7 @@ impl<'a> RequestDispatcher<'a> {
             {
                 return false;
             }
+
             outgoing.split_off_suspects(sender);
             let is_backlog = |position| sender.health.was_delayed(position);
             if !self.in_flight.is_empty() && self.order.is_far_ahead(&outgoing.keys, is_backlog) {
@@ -176,6 +185,7 @@ impl<'a> RequestDispatcher<'a> {
             self.is_blocked = !self.order.is_free(&outgoing.keys);
             !self.is_blocked
         };
+
         let Some((outgoing, permit)) = self.ready.take_if(may_start) else {
             return;
         };
@@ -223,7 +233,7 @@ impl<'a> RequestDispatcher<'a> {
             state.record_reached(outgoing.request.last());
         }
         let continues = matches!(unfinished, Some(UnfinishedReason::Bisect));
-        if !continues || !self.consumer.context.payload_format.has_series() {
+        if !continues || !self.consumer.sender.payload_format.has_series() {
             outgoing.leave(&mut self.order);
         } else if !outgoing.has_regular_items() {
             self.order.leave(&outgoing.keys);

@@ -70,7 +70,9 @@ pub(super) fn find_cutoff(
     progress: &mut RequestProgress,
     sub: &SubRequest,
 ) -> Option<i64> {
-    if rejection.rest == ValidItemsOutcome::Refused && rejection.said.contains(OUTSIDE_WINDOW) {
+    if rejection.valid_items == ValidItemsOutcome::Refused
+        && rejection.full_message.contains(OUTSIDE_WINDOW)
+    {
         return None;
     }
 
@@ -102,7 +104,7 @@ pub(super) fn apply_cutoff(
     let mut expired = Vec::from_iter(progress.split_off(&mut sub, is_expired));
     // The shards of a backend that stores part of a request can have different cutoffs, so every
     // sample is sent to it once.
-    let is_rolled_back = rejection.rest == ValidItemsOutcome::Refused;
+    let is_rolled_back = rejection.valid_items == ValidItemsOutcome::Refused;
     let is_affected = |other: &SubRequest| is_rolled_back || other.state.is_verifying();
     expired.extend(progress.extract_pending(is_affected, is_expired));
     for part in expired {

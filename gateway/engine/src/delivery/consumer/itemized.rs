@@ -6,12 +6,12 @@ use super::merged_request::MergedRequest;
 use crate::delivery::{
     ItemOutcomes,
     bisect::{progress::RequestProgress, sub_request::SubRequest},
-    dead_letter::words,
+    dead_letter::sanitize_message,
 };
 
 /// Records the rejected items and narrows `sub` to the remaining ones. Returns the number of
 /// delivered items.
-pub(super) fn apply(
+pub(super) fn apply_outcomes(
     outcomes: &ItemOutcomes,
     request: &MergedRequest,
     progress: &mut RequestProgress,
@@ -23,13 +23,15 @@ pub(super) fn apply(
         let numbers = indexes.iter().filter_map(|index| sent.get(*index as usize));
         numbers.copied().collect()
     };
+
     for rejected in &outcomes.rejected {
         let named = numbers(&rejected.indexes);
         let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| named.contains(&item));
-        let message = rejected.message.as_deref().map(words);
+        let message = rejected.message.as_deref().map(sanitize_message);
         progress.lose_range(start..sub.range.end, rejected.reason, message);
         sub.range.end = start;
     }
+
     let remaining = numbers(&outcomes.remaining);
     let end = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| !remaining.contains(&item));
     let delivered = sub.range.end - end;

@@ -105,7 +105,8 @@ impl InFlightTransfer<'_> {
 
     /// Resizes the window after the backend processed the request.
     pub(super) fn completed(self) {
-        let (timeout, seconds) = (self.link.timeout, self.elapsed().as_secs_f64());
+        let timeout = self.link.timeout;
+        let seconds = self.elapsed().as_secs_f64();
         if timeout.is_infinite() {
             return;
         }
@@ -149,7 +150,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Fills the window this many times over a link with this latency and rate in bytes per second.
-    async fn saturate(link: &LinkWindow, rounds: u32, latency: f64, rate: f64) {
+    async fn saturate_link(link: &LinkWindow, rounds: u32, latency: f64, rate: f64) {
         for _ in 0..rounds {
             let bytes = link.bytes().min(20 << 20);
             let transfer = link.start(bytes);
@@ -163,18 +164,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn window_follows_a_slow_link_without_timeouts() {
         let link = LinkWindow::new(Some(TIMEOUT));
-        saturate(&link, 50, 0.05, 250_000.0).await;
+        saturate_link(&link, 50, 0.05, 250_000.0).await;
         assert!((400_000..1_000_000).contains(&link.bytes()), "{link:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn window_opens_on_a_fast_link_even_if_the_backend_becomes_slow() {
         let link = LinkWindow::new(Some(TIMEOUT));
-        saturate(&link, 1, 0.01, 1e9).await;
+        saturate_link(&link, 1, 0.01, 1e9).await;
         assert!(link.bytes() > 20 << 20, "{link:?}");
         let link = LinkWindow::new(Some(TIMEOUT));
         link.lock().baseline = 0.01;
-        saturate(&link, 40, 3.0, 1e9).await;
+        saturate_link(&link, 40, 3.0, 1e9).await;
         assert!(link.bytes() > 20 << 20, "{link:?}");
     }
 

@@ -14,7 +14,7 @@ use crate::delivery::payload_format::{LOGS_BEHIND_MAX, PayloadFormat};
 pub(super) struct LogTimeRanges(HashMap<u64, (u64, u64)>);
 
 impl LogTimeRanges {
-    pub(super) fn of(bodies: impl Iterator<Item = Bytes>) -> Self {
+    pub(super) fn from_bodies(bodies: impl Iterator<Item = Bytes>) -> Self {
         let mut ranges = HashMap::new();
         for body in bodies {
             for resource in protos::resources(&body) {
@@ -22,7 +22,7 @@ impl LogTimeRanges {
                     .entry(xxh3_64(resource.identity()))
                     .or_insert((u64::MAX, 0));
                 let records = resource.scopes().flat_map(|scope| scope.entries());
-                for time in records.map(LogRecord::new).filter_map(timestamp) {
+                for time in records.map(LogRecord::new).filter_map(record_timestamp) {
                     (*oldest, *newest) = (time.min(*oldest), time.max(*newest));
                 }
             }
@@ -55,7 +55,7 @@ pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<u64> {
         } else {
             let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
             let lines = scopes.flat_map(|scope| scope.entries()).map(LogRecord::new);
-            timestamps.extend(lines.map(|line| timestamp(line).unwrap_or(u64::MAX)));
+            timestamps.extend(lines.map(|line| record_timestamp(line).unwrap_or(u64::MAX)));
         }
         timestamps.resize(span.end as usize, u64::MAX);
     }
@@ -63,7 +63,7 @@ pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<u64> {
 }
 
 /// A record without either timestamp gets the backend's current time, so it is never late.
-fn timestamp(record: LogRecord<'_>) -> Option<u64> {
+fn record_timestamp(record: LogRecord<'_>) -> Option<u64> {
     match record.time_unix_nano() {
         0 => Some(record.observed_time_unix_nano()).filter(|time| *time > 0),
         time => Some(time),

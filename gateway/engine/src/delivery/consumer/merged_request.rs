@@ -56,7 +56,8 @@ impl MergedRequest {
         entry: &wal::Entry,
     ) -> Result<Self, RecordError> {
         let stored = record::decode(&entry.record)?;
-        let (items, plain_bytes) = (stored.items, stored.frame.plain_length);
+        let items = stored.items;
+        let plain_bytes = stored.frame.plain_length;
         let entries = vec![(entry.position, items)];
         Ok(Self {
             payload_format,
@@ -175,24 +176,27 @@ impl MergedRequest {
         if !format.has_series() || self.follows_all_samples(next) {
             return true;
         }
+
         let samples = |record: &StoredRecord| {
             record
                 .plain()
                 .map(|plain| format.samples(&plain))
                 .unwrap_or_default()
         };
-        let record = |newest: &mut HashMap<u64, i64>, samples: Vec<Sample>| {
+        let record_newest = |newest: &mut HashMap<u64, i64>, samples: Vec<Sample>| {
             newest.reserve(samples.len());
             for Sample { series, time, .. } in samples {
                 let newest = newest.entry(series).or_insert(time);
                 *newest = time.max(*newest);
             }
         };
+
         if self.newest.is_empty() {
             for earlier in &self.records {
-                record(&mut self.newest, samples(earlier));
+                record_newest(&mut self.newest, samples(earlier));
             }
         }
+
         let samples = samples(next);
         let is_late = |sample: &Sample| {
             self.newest
@@ -202,7 +206,8 @@ impl MergedRequest {
         if samples.iter().any(is_late) {
             return false;
         }
-        record(&mut self.newest, samples);
+
+        record_newest(&mut self.newest, samples);
         true
     }
 
@@ -212,9 +217,9 @@ impl MergedRequest {
             return false;
         }
         if let [first] = self.records.as_slice() {
-            self.latest = SeriesIndex::of(&first.frame).and_then(|index| index.latest);
+            self.latest = SeriesIndex::for_frame(&first.frame).and_then(|index| index.latest);
         }
-        let Some(next) = SeriesIndex::of(&next.frame) else {
+        let Some(next) = SeriesIndex::for_frame(&next.frame) else {
             return false;
         };
         let follows = next.earliest.is_none() || next.earliest >= self.latest;
@@ -304,7 +309,7 @@ impl MergedRequest {
     pub(crate) fn select(&self, items: &[u64]) -> Result<Bytes, CodecError> {
         let mut bodies = Vec::new();
         for (record, span) in self.spans() {
-            let own = within(items, &span);
+            let own = items_within(items, &span);
             if own.is_empty() {
                 continue;
             }
@@ -373,15 +378,17 @@ impl MergedRequest {
     }
 
     /// The items that an error message identifies.
-    pub(crate) fn named(&self, words: &str) -> HashSet<u64> {
-        let rules = RejectionRules::read(self.payload_format, words);
+    pub(crate) fn named(&self, message: &str) -> HashSet<u64> {
+        let rules = RejectionRules::read(self.payload_format, message);
         let mut named = HashSet::new();
         if rules.is_empty() {
             return named;
         }
         for (record, span) in self.spans() {
             let Ok(plain) = record.plain() else { continue };
-            let items = rules.of(self.payload_format, &plain).into_iter();
+            let items = rules
+                .matching_items(self.payload_format, &plain)
+                .into_iter();
             named.extend(items.map(|item| span.start + item));
         }
         named
@@ -437,7 +444,7 @@ impl MergedRequest {
     pub(super) fn record_boundary(&self, items: &[u64]) -> Option<u64> {
         let spans = self
             .spans()
-            .filter(|(_, span)| !within(items, span).is_empty());
+            .filter(|(_, span)| !items_within(items, span).is_empty());
         let starts: Vec<u64> = spans.map(|(_, span)| span.start).collect();
         (starts.len() > 1).then(|| starts[starts.len() / 2])
     }
@@ -531,7 +538,7 @@ impl MergedRequest {
 }
 
 /// The part of an ascending list of items that lies within a range.
-pub(crate) fn within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
+pub(crate) fn items_within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
     let index = |bound| items.partition_point(|item| *item < bound);
     &items[index(range.start)..index(range.end)]
 }
@@ -569,7 +576,7 @@ mod tests {
     use super::*;
     use crate::batch::{BatchContext, RequestMetadata};
 
-    fn sample((name, time): (u8, i64)) -> StoredRecord {
+    fn sample_record((name, time): (u8, i64)) -> StoredRecord {
         let mut writer = SeriesWriter::new();
         writer.sample(&[0x0a, 3, 0x0a, 1, name], 1.0, time, None);
         let frame = OtlpFrame {
@@ -577,7 +584,8 @@ mod tests {
             bytes: Codec::Snappy.compress(writer.bytes()),
             plain_length: writer.len() as u64,
         };
-        let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
+        let metadata = RequestMetadata::default();
+        let context = BatchContext::default();
         record::decode(&record::encode(&frame, 1, &metadata, &context)).unwrap()
     }
 
@@ -589,7 +597,7 @@ mod tests {
             ([(b'a', 1), (b'b', 5), (b'a', 6), (b'b', 4)], false),
             ([(b'a', 5), (b'b', 1), (b'b', 9), (b'b', 8)], false),
         ] {
-            let [first, rest @ ..] = samples.map(sample);
+            let [first, rest @ ..] = samples.map(sample_record);
             let mut request = MergedRequest {
                 payload_format: PayloadFormat::Prometheus,
                 entries: Vec::new(),

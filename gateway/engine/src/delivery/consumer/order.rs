@@ -112,7 +112,7 @@ impl OrderKeys {
     fn log_times(&self) -> &LogTimeRanges {
         self.0
             .log_times
-            .get_or_init(|| LogTimeRanges::of(self.bodies()))
+            .get_or_init(|| LogTimeRanges::from_bodies(self.bodies()))
     }
 
     /// The sorted keys.
@@ -121,7 +121,7 @@ impl OrderKeys {
             let mut numbers = Vec::new();
             match self.0.payload_format {
                 PayloadFormat::Prometheus => {
-                    for index in self.0.frames.iter().filter_map(SeriesIndex::of) {
+                    for index in self.0.frames.iter().filter_map(SeriesIndex::for_frame) {
                         numbers.extend_from_slice(&index.hashes);
                     }
                 }
@@ -137,7 +137,8 @@ impl OrderKeys {
         if !self.0.payload_format.is_ordered() {
             return false;
         }
-        let (mut ours, mut theirs) = (self.numbers(), other.numbers());
+        let mut ours = self.numbers();
+        let mut theirs = other.numbers();
         while let ([one, rest @ ..], [other, others @ ..]) = (ours, theirs) {
             match one.cmp(other) {
                 Ordering::Less => ours = rest,
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
     use crate::batch::Codec;
 
-    fn keys(payload_format: PayloadFormat, streams: &[&str]) -> OrderKeys {
+    fn order_keys(payload_format: PayloadFormat, streams: &[&str]) -> OrderKeys {
         let frames = streams.iter().map(|stream| {
             let mut writer = Writer::default();
             writer.entry(1, "line", std::iter::empty());
@@ -171,32 +172,35 @@ mod tests {
         OrderKeys::new(payload_format, frames.collect())
     }
 
-    fn at(sequence: u64) -> wal::Position {
+    fn position_at(sequence: u64) -> wal::Position {
         wal::Position::from_sequence(sequence)
     }
 
     #[test]
     fn disjoint_requests_may_be_in_flight_together() {
-        let of = |streams| keys(PayloadFormat::Loki, streams);
+        let keys_for = |streams| order_keys(PayloadFormat::Loki, streams);
         let mut order = InFlightOrder::default();
-        let first = of(&["{a}", "{b}", "{b}"]);
-        order.enter(at(1), &first);
+        let first = keys_for(&["{a}", "{b}", "{b}"]);
+        order.enter(position_at(1), &first);
         assert!(first.0.numbers.get().is_none(), "keys are computed lazily");
-        let other = of(&["{c}"]);
-        assert!(order.is_free(&other) && order.is_free(&of(&[])));
-        let both = of(&["{c}", "{b}"]);
-        assert!(!order.is_free(&both) && !order.is_first(at(2), &both));
-        assert!(order.is_first(at(1), &both), "no earlier request conflicts");
-        order.enter(at(2), &other);
+        let other = keys_for(&["{c}"]);
+        assert!(order.is_free(&other) && order.is_free(&keys_for(&[])));
+        let both = keys_for(&["{c}", "{b}"]);
+        assert!(!order.is_free(&both) && !order.is_first(position_at(2), &both));
+        assert!(
+            order.is_first(position_at(1), &both),
+            "no earlier request conflicts"
+        );
+        order.enter(position_at(2), &other);
         order.leave(&first);
-        assert!(order.is_free(&of(&["{a}", "{b}"])) && !order.is_free(&of(&["{c}"])));
+        assert!(order.is_free(&keys_for(&["{a}", "{b}"])) && !order.is_free(&keys_for(&["{c}"])));
     }
 
     #[test]
     fn unordered_formats_never_conflict() {
         let payload_format = PayloadFormat::Otlp(Signal::Logs);
         let mut order = InFlightOrder::default();
-        order.enter(at(1), &keys(payload_format, &["{a}"]));
-        assert!(order.is_free(&keys(payload_format, &["{a}"])));
+        order.enter(position_at(1), &order_keys(payload_format, &["{a}"]));
+        assert!(order.is_free(&order_keys(payload_format, &["{a}"])));
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     QueueConsumer,
-    merged_request::{MergedRequest, within},
+    merged_request::{MergedRequest, items_within},
     retry::RetryableFailure,
 };
 use crate::{
@@ -58,7 +58,7 @@ impl QueueConsumer {
     ) {
         let parked = &self.slot.pair.parked;
         let waiting = self.waiting_items(request);
-        if !parked.holds_any(self.slot.place) && waiting.is_empty() {
+        if !parked.holds_any(self.slot.location) && waiting.is_empty() {
             return;
         }
 
@@ -72,7 +72,7 @@ impl QueueConsumer {
         let origins = order.origins(&all_items);
         let origins: Vec<u64> = origins.map(|origin| format.order_key(origin)).collect();
 
-        let mut holders = parked.holders(self.slot.place, &origins);
+        let mut holders = parked.holders(self.slot.location, &origins);
         holders.extend(waiting_levels(request, &order, waiting));
         if !holders.is_empty() {
             request.ensure_order(progress, None);
@@ -95,7 +95,7 @@ impl QueueConsumer {
 
     /// The items of this node's main queue whose series have moved here recently.
     fn moved_items(&self, request: &MergedRequest) -> Vec<(Range<u64>, u64)> {
-        if self.order.is_none() || self.slot.place != QueueLocation::First {
+        if self.order.is_none() || self.slot.location != QueueLocation::First {
             return Vec::new();
         }
         let spans = request
@@ -128,7 +128,7 @@ impl QueueConsumer {
         }
 
         if let Some(cause) = cause {
-            let key = &self.context.key;
+            let key = &self.sender.key;
             tracing::warn!(
                 component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
                 "parked data that keeps failing, so that other data can pass it: {}", cause.message
@@ -156,12 +156,12 @@ impl QueueConsumer {
         let mut items_by_level: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for (sub, scope) in progress.parking() {
             let next_level = match scope {
-                ParkScope::Origins => self.context.level + 1,
-                ParkScope::Items => ITEM_LEVEL.max(self.context.level + 1),
+                ParkScope::Origins => self.sender.level + 1,
+                ParkScope::Items => ITEM_LEVEL.max(self.sender.level + 1),
             };
             let items = order.items(&sub.range);
             let origins: Vec<u64> = items.iter().map(origin_of).collect();
-            let holders = parked.holders(self.slot.place, &origins);
+            let holders = parked.holders(self.slot.location, &origins);
             for (item, origin) in items.into_iter().zip(origins) {
                 let level = match holders.get(&origin) {
                     Some(level) if QueueLocation::Parked(*level).is_waiting() => *level,
@@ -188,7 +188,7 @@ impl QueueConsumer {
 
             items.sort_unstable();
             for (record, span) in request.spans() {
-                let items = within(items, &span);
+                let items = items_within(items, &span);
                 if !items.is_empty() {
                     let frame = request.frame_with(items, record.frame.codec).await?;
                     appends.push(wal::Append {

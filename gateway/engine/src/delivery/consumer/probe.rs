@@ -127,7 +127,7 @@ impl QueueConsumer {
         self.find_candidates(prober, state).await;
         prober.rounds += 1;
 
-        let probes = if self.context.level > 0 {
+        let probes = if self.sender.level > 0 {
             PARKED_PROBES
         } else if state.failing().1 >= INTERVAL_MAX {
             LONG_BACKOFF_PROBES
@@ -136,8 +136,8 @@ impl QueueConsumer {
         };
         // An outage usually ends during the backoff, so the request after it should keep the order.
         let may_reorder = follows_failure
-            || self.context.payload_format != PayloadFormat::Loki
-            || self.context.level > 0
+            || self.sender.payload_format != PayloadFormat::Loki
+            || self.sender.level > 0
             || state.failing().1 >= STALL_TIMEOUT;
 
         for _ in 0..probes {
@@ -147,9 +147,9 @@ impl QueueConsumer {
             let Some(verdict) = self.send_probe(candidate, state).await else {
                 continue;
             };
-            let is_known_rejection = matches!(&verdict, DeliveryVerdict::Refused(rejection) if rejection.rest != ValidItemsOutcome::Unknown);
+            let is_known_rejection = matches!(&verdict, DeliveryVerdict::Refused(rejection) if rejection.valid_items != ValidItemsOutcome::Unknown);
             if verdict.reached_storage() || is_known_rejection {
-                self.context
+                self.sender
                     .health
                     .record_probe(candidate.request, candidate.origin);
                 return true;
@@ -165,14 +165,14 @@ impl QueueConsumer {
 
     /// Reads further into the queue.
     async fn find_candidates(&self, prober: &mut BackendProber, state: &RetryState) -> Option<()> {
-        let _scanning = self.context.permits.acquire_scan().await;
+        let _scanning = self.sender.permits.acquire_scan().await;
         let mut peeker = QueuePeeker::new(&self.queue, prober.candidates.resume_scan());
         let mut bytes_left = SCAN_BYTES_MIN << prober.rounds.min(SCAN_DOUBLINGS_MAX);
 
         while bytes_left > 0 {
             let first = peeker.next().await?;
-            let is_parked = self.context.level > 0;
-            let format = self.context.payload_format;
+            let is_parked = self.sender.level > 0;
+            let format = self.sender.payload_format;
             if self
                 .order
                 .as_ref()
@@ -209,7 +209,7 @@ impl QueueConsumer {
         let mut request = self.start_request(first).ok()?;
         let Some(progress) = state.saved(first.position) else {
             let progress = self
-                .context
+                .sender
                 .plan(&request, state.initial_state(first.position));
             return Some((request, progress));
         };
@@ -226,7 +226,7 @@ impl QueueConsumer {
         candidate: ProbeCandidate,
         state: &mut RetryState,
     ) -> Option<DeliveryVerdict> {
-        let sender = &self.context;
+        let sender = &self.sender;
         let _permit = sender.permits.acquire().await;
 
         let start = state.request_start(candidate.request);
@@ -240,7 +240,7 @@ impl QueueConsumer {
             .slot
             .pair
             .parked
-            .holders(self.slot.place, &[candidate.origin]);
+            .holders(self.slot.location, &[candidate.origin]);
         request.ensure_order(&mut progress, None);
         if !holders.is_empty() || !progress.remove_item(item) {
             return None;

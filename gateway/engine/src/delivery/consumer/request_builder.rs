@@ -86,7 +86,7 @@ impl RequestBuilder {
                 // A shared log copies more of its backlog only after these records are delivered.
                 (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
                 // Parked records have already waited for a batch.
-                (None, Some(merging)) if !consumer.slot.place.is_parked() => {
+                (None, Some(merging)) if !consumer.slot.location.is_parked() => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)
                 }
                 (None, _) => self.due,
@@ -98,16 +98,15 @@ impl RequestBuilder {
                 deadline,
             });
         }
+
         self.fill(consumer, state).await?;
         self.reader.persist_watermark().await;
+
         let tenants = consumer.ctx.services().tenants();
-        let weight = tenants.weight(&consumer.context.key.tenant);
-        let rank = consumer.context.uplink_rank();
-        let permit = consumer
-            .context
-            .permits
-            .acquire_weighted(weight, rank)
-            .await;
+        let weight = tenants.weight(&consumer.sender.key.tenant);
+        let rank = consumer.sender.uplink_rank();
+        let permit = consumer.sender.permits.acquire_weighted(weight, rank).await;
+
         self.due = Instant::now() + consumer.merge_interval();
         let PartialRequest { request, saved, .. } =
             self.partial.take().ok_or(wal::Error::Closed)?;
@@ -115,11 +114,11 @@ impl RequestBuilder {
             Some(saved) if saved.request_items() == request.items() => saved,
             // Records were evicted from it, so the saved ranges no longer apply.
             Some(saved) if saved.reached_backend => {
-                consumer.context.plan(&request, SendState::MaybeStored)
+                consumer.sender.plan(&request, SendState::MaybeStored)
             }
             _ => {
                 let initial = state.initial_state(request.first_position());
-                consumer.context.plan(&request, initial)
+                consumer.sender.plan(&request, initial)
             }
         };
         Ok((request, progress, permit))
@@ -143,8 +142,8 @@ impl RequestBuilder {
             let queue = consumer.queue.name();
             order.wait_for_turn(queue, &first.record).await;
         }
-        if consumer.context.level > 0
-            && let Some(deadline) = consumer.slot.pair.parked.not_before(consumer.context.level)
+        if consumer.sender.level > 0
+            && let Some(deadline) = consumer.slot.pair.parked.not_before(consumer.sender.level)
         {
             sleep_until(deadline).await;
         }
@@ -157,8 +156,10 @@ impl RequestBuilder {
         consumer: &QueueConsumer,
         state: &RetryState,
     ) -> Result<(), ReadError> {
-        let (merging, codec) = (consumer.settings.merging, consumer.context.body_codec());
+        let merging = consumer.settings.merging;
+        let codec = consumer.sender.body_codec();
         let shutdown = consumer.ctx.services().shutdown();
+
         while let Some(partial) = &mut self.partial
             && self.next.is_none()
         {
@@ -176,6 +177,7 @@ impl RequestBuilder {
             if is_complete {
                 break;
             }
+
             let entry = match self.reader.try_next()? {
                 Some(entry) => entry,
                 None if Instant::now() >= partial.deadline => break,
@@ -188,6 +190,7 @@ impl RequestBuilder {
                     () = shutdown.draining(), if last.is_none() => break,
                 },
             };
+
             let is_added = match last {
                 Some(last) => entry.position <= last && request.append(&entry).is_ok(),
                 None => {
@@ -213,9 +216,9 @@ impl QueueConsumer {
         let bytes_max = self
             .settings
             .merge_bytes_max
-            .min(self.context.merge_bytes())
-            .min(self.context.limits.bytes_max().unwrap_or(u64::MAX));
-        MergedRequest::new(self.context.payload_format, bytes_max, first)
+            .min(self.sender.merge_bytes())
+            .min(self.sender.limits.bytes_max().unwrap_or(u64::MAX));
+        MergedRequest::new(self.sender.payload_format, bytes_max, first)
             .map_err(ReadError::NewerVersion)
     }
 

@@ -105,7 +105,7 @@ pub(super) struct RequestBody {
 }
 
 impl AttemptOptions {
-    fn of(progress: &RequestProgress) -> Self {
+    fn from_progress(progress: &RequestProgress) -> Self {
         Self {
             order: progress.order.clone(),
             bytes_max: progress.bytes_max,
@@ -129,8 +129,9 @@ impl RequestSender {
             if progress.search_failures > 0 {
                 drop(self.bisection_limiter.turn().await);
             }
+
             let attempt = self
-                .attempt(request, &AttemptOptions::of(progress), &sub)
+                .attempt(request, &AttemptOptions::from_progress(progress), &sub)
                 .await;
             if let AttemptResult::Sent(response) = &attempt
                 && response.verdict.has_response()
@@ -143,12 +144,14 @@ impl RequestSender {
                     response.latency
                 });
             }
+
             if let NextStep::Failed(failure) | NextStep::Escalate(failure) =
                 self.apply(attempt, request, progress, sub)
             {
                 return Err(UnfinishedReason::Failed(failure));
             }
         }
+
         if progress.is_done() {
             Ok(())
         } else {
@@ -171,21 +174,23 @@ impl RequestSender {
         let mut failures = 0;
         let mut backoff: Option<Instant> = None;
         let mut unfinished = UnfinishedReason::Bisect;
+
         loop {
-            let wanted = 1 + progress.pending_items() / ITEMS_PER_SUB_REQUEST;
+            let concurrency = 1 + progress.pending_items() / ITEMS_PER_SUB_REQUEST;
             while !end.is_cancelled()
                 && !matches!(unfinished, UnfinishedReason::Failed(_))
                 && backoff.is_none()
-                && (attempts.len() as u64) < wanted.min(BISECTION_CONCURRENCY)
+                && (attempts.len() as u64) < concurrency.min(BISECTION_CONCURRENCY)
                 && let Some(sub) = progress.next_bisected(&in_flight)
             {
                 in_flight.push(sub.clone());
-                let options = AttemptOptions::of(progress);
+                let options = AttemptOptions::from_progress(progress);
                 attempts.push(async move {
                     let _turn = self.bisection_limiter.turn().await;
                     (self.attempt(request, &options, &sub).await, sub)
                 });
             }
+
             let Some((attempt, sub)) = attempts.next().await else {
                 let Some(until) = backoff.take().filter(|_| !end.is_cancelled()) else {
                     break;
@@ -198,6 +203,7 @@ impl RequestSender {
                 }
                 continue;
             };
+
             in_flight.retain(|other| other.range != sub.range);
             match self.apply(attempt, request, progress, sub) {
                 NextStep::Advanced => failures = 0,
@@ -212,6 +218,7 @@ impl RequestSender {
                 }
             }
         }
+
         match unfinished {
             UnfinishedReason::Failed(_) => Err(unfinished),
             _ if progress.is_done() => Ok(()),
@@ -252,6 +259,7 @@ impl RequestSender {
             }
             _ => first.metadata.clone(),
         };
+
         let transfer = self.link.start(plain_bytes);
         let sent = self.destination.send(ExportRequest {
             signal: self.key.signal,
@@ -265,6 +273,7 @@ impl RequestSender {
             attempt,
         });
         let verdict = sent.await;
+
         let latency = transfer.elapsed();
         let timed_out = if verdict.has_response() {
             transfer.completed();

@@ -18,7 +18,7 @@ use crate::delivery::{
         sub_request::{SendRoute, SubRequest},
     },
     classify::rejections::{RejectionCause, ValidItemsOutcome},
-    dead_letter::words,
+    dead_letter::sanitize_message,
     parking::ITEM_LEVEL,
     payload_format::{PayloadFormat, late_samples},
 };
@@ -64,7 +64,7 @@ impl RequestSender {
     ) -> NextStep {
         let is_itemized = matches!(response.verdict, DeliveryVerdict::Itemized(_));
         if let DeliveryVerdict::Itemized(outcomes) = response.verdict {
-            if itemized::apply(&outcomes, request, progress, &mut sub) > 0 {
+            if itemized::apply_outcomes(&outcomes, request, progress, &mut sub) > 0 {
                 self.health.record_accepted(false);
             }
             if sub.items() == 0 {
@@ -72,7 +72,8 @@ impl RequestSender {
             }
             response.verdict = outcomes.verdict;
         }
-        let (component, verdict) = (&self.component, &response.verdict);
+        let component = &self.component;
+        let verdict = &response.verdict;
         let is_oversized =
             response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
         let stays_whole = self.must_stay_whole(&response, &mut sub);
@@ -121,7 +122,7 @@ impl RequestSender {
                 if situation.adds_duplicates {
                     self.limits.limit_to_single_items();
                 }
-                if matches!(verdict, DeliveryVerdict::Refused(rejection) if rejection.rest == ValidItemsOutcome::Unknown)
+                if matches!(verdict, DeliveryVerdict::Refused(rejection) if rejection.valid_items == ValidItemsOutcome::Unknown)
                     && progress.accepted_before_rejection == Some(accepted)
                     && let Some(item) = progress.items(&sub.range).first()
                 {
@@ -136,7 +137,7 @@ impl RequestSender {
             }
             SubRequestAction::Shrink => {
                 let limit = progress.bytes_max.map_or(u64::MAX, NonZeroU64::get);
-                let limit = smaller(limit.min(response.plain_bytes));
+                let limit = reduced_size(limit.min(response.plain_bytes));
                 progress.bytes_max = NonZeroU64::new(limit);
                 self.limits.limit_bytes(limit);
                 progress.put_back(sub);
@@ -165,7 +166,7 @@ impl RequestSender {
             SubRequestAction::Throttle => {
                 self.health.record_failure(message);
                 // A smaller request fits into the stream's rate limit sooner.
-                shrink(progress, response.plain_bytes);
+                shrink_sub_requests(progress, response.plain_bytes);
                 progress.was_throttled = true;
                 let route = sub.route;
                 put_back_for_retry(progress, sub);
@@ -181,7 +182,7 @@ impl RequestSender {
                     && !stays_whole
                     && response.plain_bytes > link::BYTES_MIN
                 {
-                    shrink(progress, response.plain_bytes);
+                    shrink_sub_requests(progress, response.plain_bytes);
                 }
                 let needs_probe = may_depend_on_data && sub.failures >= FAILURES_BEFORE_PROBING;
                 put_back_for_retry(progress, sub);
@@ -295,15 +296,15 @@ impl RequestSender {
             let before = *progress.accepted_before_rejection.get_or_insert(accepted);
             rejects_everything = before == accepted && self.health.rejects_everything();
 
-            if rejection.fault == RejectionCause::Expired {
+            if rejection.cause == RejectionCause::Expired {
                 cutoff = expiry::find_cutoff(rejection, request, progress, sub);
             }
-            if rejection.fault.is_timestamp()
-                && rejection.rest == ValidItemsOutcome::Refused
+            if rejection.cause.is_timestamp()
+                && rejection.valid_items == ValidItemsOutcome::Refused
                 && !sub.state.is_retry()
                 && self.level == 0
             {
-                let is_expired = rejection.fault == RejectionCause::Expired;
+                let is_expired = rejection.cause == RejectionCause::Expired;
                 progress.is_overtaken |= progress.rejection_surplus >= OVERTAKEN_SAMPLES
                     && (is_expired || self.health.was_delayed(request.first_position()));
                 if is_expired && cutoff.is_none() {
@@ -344,12 +345,14 @@ impl RequestSender {
         mut sub: SubRequest,
     ) {
         let mut order = request.ensure_order(progress, Some(&sub));
-        let split_by_reason = split_by_reason(self.payload_format.signal(), &rejection.said);
+        let split_by_reason =
+            split_by_reason(self.payload_format.signal(), &rejection.full_message);
         let is_single = split_by_reason.len() == 1;
         let mut has_named = false;
         let mut is_explained = self.payload_format == PayloadFormat::Loki
-            && rejection.rest == ValidItemsOutcome::Stored
-            && names_every_line(&rejection.said);
+            && rejection.valid_items == ValidItemsOutcome::Stored
+            && names_every_line(&rejection.full_message);
+
         for (reason, text) in split_by_reason {
             let named = request.named(&text);
             let start =
@@ -359,13 +362,14 @@ impl RequestSender {
             let message = if is_single {
                 rejection.message.clone()
             } else {
-                words(&text)
+                sanitize_message(&text)
             };
             let reason = reason.unwrap_or(rejection.reason);
             progress.lose_range(start..sub.range.end, reason, Some(message));
             sub.range.end = start;
         }
-        if has_named && rejection.rest == ValidItemsOutcome::Refused {
+
+        if has_named && rejection.valid_items == ValidItemsOutcome::Refused {
             progress.cited = Some(rejection.clone());
         }
         progress.order = Some(order);
@@ -373,6 +377,7 @@ impl RequestSender {
         if sub.items() == 0 || is_explained {
             return;
         }
+
         let is_first_rejection = sub.rejection.is_none();
         let late = if is_first_rejection {
             late_samples(&request.samples())
@@ -382,15 +387,17 @@ impl RequestSender {
         let items = progress.items(&sub.range);
         let has_late = items.iter().any(|item| late.contains(item))
             && !items.iter().all(|item| late.contains(item));
+
         let is_verifying = sub.state.is_verifying();
         if !has_named && !has_late {
             let is_limit =
-                rejection.fault == RejectionCause::Origin && self.payload_format.has_series();
+                rejection.cause == RejectionCause::Origin && self.payload_format.has_series();
             if is_limit && is_verifying && is_first_rejection {
                 return progress.bisect_new_series(sub, rejection, &self.suspects());
             }
             return progress.bisect(sub, rejection);
         }
+
         sub.has_rejected = false;
         if is_verifying || has_late {
             sub.rejection.get_or_insert_with(|| rejection.clone());
@@ -410,12 +417,12 @@ fn put_back_for_retry(progress: &mut RequestProgress, mut sub: SubRequest) {
 }
 
 /// Limits the following sub-requests to about half the size of one that failed.
-fn shrink(progress: &mut RequestProgress, plain_bytes: u64) {
-    progress.bytes_max = NonZeroU64::new(smaller(plain_bytes).max(link::BYTES_MIN));
+fn shrink_sub_requests(progress: &mut RequestProgress, plain_bytes: u64) {
+    progress.bytes_max = NonZeroU64::new(reduced_size(plain_bytes).max(link::BYTES_MIN));
 }
 
 /// The size limit for the halves of a request. It is more than half, because both halves repeat the
 /// resources and scopes.
-fn smaller(bytes: u64) -> u64 {
+fn reduced_size(bytes: u64) -> u64 {
     (bytes / 2 + bytes / 8).max(1)
 }

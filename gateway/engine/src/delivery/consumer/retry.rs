@@ -89,10 +89,10 @@ impl RetryableFailure {
         is_draining: bool,
     ) -> Duration {
         if let Some(after) = self.requested_delay() {
-            let jitter = 1.0 + RETRY_AFTER_JITTER * super::jitter();
+            let jitter = 1.0 + RETRY_AFTER_JITTER * super::random_jitter();
             return after.mul_f64(jitter).max(BACKOFF_MIN);
         }
-        let configured = retry.pause(failures, super::jitter());
+        let configured = retry.pause(failures, super::random_jitter());
         let backoff = if self.is_unready {
             configured.min(UNREADY_BACKOFF_MAX)
         } else if self.fault.is_some() {

@@ -97,7 +97,7 @@ impl QueueConsumer {
         let is_large = *size == QueueSize::Unbounded
             && budget.bytes.is_none_or(|bytes| bytes >= SMALL_QUEUE_BYTES)
             && budget.age.is_none_or(|age| age >= SMALL_QUEUE_AGE);
-        if is_large && self.context.uplink_is(Uplink::uses_zstd) {
+        if is_large && self.sender.uplink_is(Uplink::uses_zstd) {
             ZSTD_MERGE_INTERVAL
         } else {
             MERGE_INTERVAL
@@ -106,7 +106,8 @@ impl QueueConsumer {
 
     /// The number of requests that may be in flight.
     pub(super) fn concurrency(&self) -> usize {
-        let (sender, consumers) = (&self.context, self.settings.consumers);
+        let sender = &self.sender;
+        let consumers = self.settings.consumers;
         let window = sender.limit.window();
         // A window of one tests a receiver that has failed.
         if window > 1

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     QueueConsumer,
-    merged_request::{MergedRequest, interrupted, within},
+    merged_request::{MergedRequest, interrupted, items_within},
     order::{InFlightOrder, OrderKeys},
     request_sender::{RequestSender, UnfinishedReason},
 };
@@ -112,7 +112,9 @@ impl OutgoingRequest {
         if self.suspects_version.replace(suspects.changes()) == Some(suspects.changes()) {
             return;
         }
-        let (request, progress) = (&self.request, &mut self.progress);
+
+        let request = &self.request;
+        let progress = &mut self.progress;
         if progress.last.is_none() {
             progress.reset();
             if !suspects.is_empty() {
@@ -127,6 +129,7 @@ impl OutgoingRequest {
             }
         }
         drop(suspects);
+
         let format = sender.payload_format;
         let Some(order) = progress.order.as_ref().filter(|_| format.is_ordered()) else {
             (self.keys, self.suspect_keys) = (request.keys(), None);
@@ -206,7 +209,7 @@ impl QueueConsumer {
         progress: &mut RequestProgress,
         kind: TaskKind,
     ) -> Result<(), UnfinishedReason> {
-        let sender = &self.context;
+        let sender = &self.sender;
         match kind {
             TaskKind::Send(_permit) => {
                 let bytes = request.decompressed_bytes(sender.body_codec());
@@ -239,7 +242,8 @@ impl QueueConsumer {
 
     /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
     pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut RequestProgress) {
-        let (health, first) = (&self.context.health, request.first_position());
+        let health = &self.sender.health;
+        let first = request.first_position();
         progress.finish_verification(|| request.samples(), self.was_delayed(request));
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
         let was_left =
@@ -253,18 +257,18 @@ impl QueueConsumer {
 
     /// Whether the records have waited in another queue before.
     fn has_moved_records(&self) -> bool {
-        self.slot.place.is_inherited() || self.slot.place.is_parked()
+        self.slot.location.is_inherited() || self.slot.location.is_parked()
     }
 
     /// Whether another writer has had time to send newer samples than those of a request.
     fn was_delayed(&self, request: &MergedRequest) -> bool {
-        self.has_moved_records() || self.context.health.was_delayed(request.first_position())
+        self.has_moved_records() || self.sender.health.was_delayed(request.first_position())
     }
 
     /// Remembers which origins the backend rejected.
     fn learn(&self, request: &MergedRequest, progress: &RequestProgress) {
         if let Some(rejection) = &progress.cited {
-            self.context.suspects().cite(&rejection.said);
+            self.sender.suspects().cite(&rejection.full_message);
         }
         let Some(order) = &progress.order else { return };
         let is_rejected = |loss: &&UndeliveredItems| loss.is_rejected();
@@ -273,14 +277,14 @@ impl QueueConsumer {
         let unknown = progress.losses().iter().filter(|loss| !is_rejected(loss));
         let unknown = unknown.map(|loss| &loss.range);
         let unknown = unknown.chain(progress.pending().map(|sub| &sub.range));
-        self.context
+        self.sender
             .suspects()
             .learn(order, request.items(), rejected, unknown);
     }
 
     /// Acknowledges the records of a completed request in the WAL.
     pub(super) fn acknowledge(&self, request: &MergedRequest, progress: &RequestProgress) {
-        let sender = &self.context;
+        let sender = &self.sender;
         for loss in progress
             .losses()
             .iter()
@@ -291,6 +295,7 @@ impl QueueConsumer {
                 .destination
                 .lost(&sender.key.tenant, loss.reason, loss.items(), bytes);
         }
+
         for (losses, (position, _)) in request.outcomes(progress).iter().zip(&request.entries) {
             let dropped: Vec<_> = losses
                 .iter()
@@ -300,6 +305,7 @@ impl QueueConsumer {
                 [] => wal::Outcome::Delivered,
                 dropped => wal::Outcome::Mixed { dropped },
             };
+
             let tracker = self.ctx.services().trail();
             if tracker.is_tracking(sender.key.signal)
                 && let Some(spans) = request.spans_at(*position)
@@ -308,6 +314,7 @@ impl QueueConsumer {
             }
             self.queue.ack(*position, outcome);
         }
+
         if let Some(order) = &self.order {
             order.record_completed(request.first());
         }
@@ -317,7 +324,7 @@ impl QueueConsumer {
     /// Stores the dead letters of a request. If the WAL stays full they are dropped, because a queue
     /// must not stall for data that will never be delivered.
     async fn write_dead_letters(&self, request: &MergedRequest, progress: &mut RequestProgress) {
-        let component = &self.context.component;
+        let component = &self.sender.component;
         let letters = match self.dead_letters(request, progress).await {
             Ok(letters) if letters.is_empty() => return,
             Ok(letters) => letters,
@@ -326,6 +333,7 @@ impl QueueConsumer {
                 return progress.discard_dead_letters();
             }
         };
+
         let mut by_reason: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
         for letter in &letters {
             by_reason
@@ -334,11 +342,13 @@ impl QueueConsumer {
                 .0 += letter.items;
         }
         for (reason, (items, message)) in by_reason {
-            let (signal, tenant) = (&self.context.key.signal, &self.context.key.tenant);
+            let signal = &self.sender.key.signal;
+            let tenant = &self.sender.key.tenant;
             tracing::error!(
                 %component, %signal, %tenant, items, reason, "permanent error from the backend: {message}"
             );
         }
+
         let store = DeadLetters::new(self.ctx.services().wal().clone())
             .weighted(self.ctx.services().tenants().weights());
         let deadline = Instant::now() + DEAD_LETTER_TIMEOUT;
@@ -369,10 +379,10 @@ impl QueueConsumer {
         for ((_, reason, message), mut lost) in groups {
             lost.sort_unstable();
             for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
-                let items = within(&lost, &span);
+                let items = items_within(&lost, &span);
                 let Some(first) = items.first() else { continue };
                 letters.push(DeadLetter {
-                    key: self.context.key.clone(),
+                    key: self.sender.key.clone(),
                     origin: position.sequence(),
                     first: first - span.start,
                     items: items.len() as u64,

@@ -61,7 +61,7 @@ pub struct DeadLetterStats {
 /// The dead letters of a WAL. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
-    log: wal::Wal,
+    wal: wal::Wal,
     weights: TenantWeights,
     /// The running gateway, whose shared log receives replayed letters.
     services: Option<Services>,
@@ -112,9 +112,9 @@ impl From<wal::Error> for DeadLetterError {
 
 impl DeadLetters {
     /// Accesses the dead letters in this WAL.
-    pub fn new(log: wal::Wal) -> Self {
+    pub fn new(wal: wal::Wal) -> Self {
         Self {
-            log,
+            wal,
             weights: TenantWeights::default(),
             services: None,
         }
@@ -147,13 +147,13 @@ impl DeadLetters {
             let tenant = &letters[0].key.tenant;
             let queue = self.queue(component, tenant.as_str()).await;
             let queue = queue.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
-            queue.set_weight(self.weights.of(tenant));
+            queue.set_weight(self.weights.weight_for(tenant));
             appends.extend(letters.iter().map(|letter| wal::Append {
                 queues: (&queue).into(),
                 record: letter.encode(),
             }));
         }
-        self.log.commit(appends).await
+        self.wal.commit(appends).await
     }
 
     /// Lists the newest of the selected letters by destination. [`DeadLetters::scan`] reads them all.
@@ -198,7 +198,7 @@ impl DeadLetters {
     /// The number of dead-lettered items of each destination.
     pub fn items(&self) -> Vec<(String, u64)> {
         let mut items: BTreeMap<String, u64> = BTreeMap::new();
-        for stats in self.log.iter_queues().filter(|stats| stats.items > 0) {
+        for stats in self.wal.iter_queues().filter(|stats| stats.items > 0) {
             if let Some(destination) = dead_letters_of(&stats.name) {
                 *items.entry(destination.to_owned()).or_default() += stats.items;
             }
@@ -250,7 +250,7 @@ impl DeadLetters {
     ) -> Result<MovedTotals, DeadLetterError> {
         let queues = self.queues(selection);
         let mut sweep = LetterSweep {
-            wal: &self.log,
+            wal: &self.wal,
             shared_log: self.services.as_ref().map(Services::shared_log),
             selection,
             action,
@@ -270,7 +270,7 @@ impl DeadLetters {
     /// tenant is the first of its destination, because it has the letters of earlier versions.
     fn queues(&self, selection: &DeadLetterSelection) -> Vec<(String, wal::Queue)> {
         let mut queues = BTreeMap::new();
-        for stats in self.log.iter_queues().filter(|stats| stats.records > 0) {
+        for stats in self.wal.iter_queues().filter(|stats| stats.records > 0) {
             let Some((tenant, destination)) = parse_dead_letters_name(&stats.name) else {
                 continue;
             };
@@ -278,7 +278,7 @@ impl DeadLetters {
             let is_tenant = |name| name == tenant || tenant.is_empty();
             if selection.component.as_deref().is_none_or(is_destination)
                 && selection.tenant.as_deref().is_none_or(is_tenant)
-                && let Some(queue) = self.log.find_queue(&stats.name)
+                && let Some(queue) = self.wal.find_queue(&stats.name)
             {
                 queues.insert((destination.to_owned(), tenant.to_owned()), queue);
             }
@@ -295,17 +295,17 @@ impl DeadLetters {
     /// Fails if the queue cannot be created.
     pub async fn queue(&self, destination: &str, tenant: &str) -> Result<wal::Queue, wal::Error> {
         let mut name = dead_letters_name(destination, tenant);
-        if self.log.find_queue(&name).is_none() && self.count_queues(destination) >= QUEUES_MAX {
+        if self.wal.find_queue(&name).is_none() && self.count_queues(destination) >= QUEUES_MAX {
             name = dead_letters_name(destination, "");
         }
 
-        let queue = open_queue(&self.log, name).await?;
+        let queue = open_queue(&self.wal, name).await?;
         queue.make_expendable(wal::Pool::Destination(destination.into()));
         Ok(queue)
     }
 
     fn count_queues(&self, destination: &str) -> usize {
-        let queues = self.log.iter_queues();
+        let queues = self.wal.iter_queues();
         queues
             .filter(|stats| dead_letters_of(&stats.name) == Some(destination))
             .count()
@@ -341,7 +341,7 @@ mod tests {
 
     const BUDGET: u64 = 1 << 20;
 
-    fn letter(origin: u64) -> DeadLetter {
+    fn sample_letter(origin: u64) -> DeadLetter {
         DeadLetter {
             key: QueueKey {
                 signal: Signal::Logs,
@@ -372,7 +372,7 @@ mod tests {
 
     /// A letter of 8 kB whose item count is its origin, so that a replayed record can be identified.
     fn large_letter(tenant: &str, origin: u64) -> DeadLetter {
-        let mut letter = letter(origin);
+        let mut letter = sample_letter(origin);
         letter.key.tenant = Tenant::new(tenant).unwrap();
         letter.items = origin;
         letter.frame.bytes = vec![0; 8000].into();
@@ -405,7 +405,7 @@ mod tests {
         queue: &str,
         origins: impl IntoIterator<Item = u64>,
     ) {
-        let queue = store.log.find_queue(queue).unwrap();
+        let queue = store.wal.find_queue(queue).unwrap();
         let mut reader = queue.reader().unwrap();
         for origin in origins {
             let entry = reader.next().await.unwrap();
@@ -435,7 +435,7 @@ mod tests {
 
         assert_eq!(store.replay(&all).await.unwrap().letters, LETTERS);
         assert_delivers(&store, "x/logs/", 1..=LETTERS).await;
-        store.log.close();
+        store.wal.close();
     }
 
     #[tokio::test]
@@ -460,7 +460,7 @@ mod tests {
         let all = DeadLetterSelection::default();
         let (moved, ()) = tokio::join!(store.replay_waking(&all, &|| ()), deliver);
         assert_eq!(moved.unwrap().letters, LETTERS);
-        store.log.close();
+        store.wal.close();
     }
 
     #[tokio::test]
@@ -469,7 +469,7 @@ mod tests {
         let weights = TenantWeights::new(|tenant| if tenant.as_str() == "heavy" { 3 } else { 1 });
         let store = open_store(&directory, BUDGET).weighted(weights);
         let _shares =
-            ["x", "y"].map(|name| store.log.reserve_share(wal::Pool::Destination(name.into())));
+            ["x", "y"].map(|name| store.wal.reserve_share(wal::Pool::Destination(name.into())));
         write_each(&store, "quiet", [1]).await;
         write_each(&store, "light", 1..=120).await;
         write_each(&store, "heavy", 1..=120).await;
@@ -479,11 +479,11 @@ mod tests {
         assert_eq!(scan_origins(&store, "quiet").await, [1]);
         assert!(light.ends_with(&[120]) && heavy.ends_with(&[120]));
         assert!((2..4).contains(&(heavy.len() / light.len())));
-        assert!((BUDGET / 2..=BUDGET * 3 / 4).contains(&store.log.stats().owed_bytes));
+        assert!((BUDGET / 2..=BUDGET * 3 / 4).contains(&store.wal.stats().owed_bytes));
 
         let stats = store.queue("x", "light").await.unwrap().stats().unwrap();
         assert_eq!(stats.dropped["budget_log"], (1..light[0]).sum::<u64>());
-        store.log.close();
+        store.wal.close();
     }
 
     #[tokio::test]
@@ -493,12 +493,12 @@ mod tests {
             let store = open_store(&directory, BUDGET);
             write_each(&store, "quiet", [1]).await;
             write_each(&store, "noisy", 1..=110).await;
-            store.log.close();
+            store.wal.close();
 
             let store = open_store(&directory, BUDGET);
             let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-            services.open(store.log.clone());
-            let live = open_queue(&store.log, "live".to_owned()).await.unwrap();
+            services.open(store.wal.clone());
+            let live = open_queue(&store.wal, "live".to_owned()).await.unwrap();
             live.join_pool(wal::Pool::Destination(destination.into()))
                 .unwrap();
             for origin in 1..=110 {
@@ -506,12 +506,12 @@ mod tests {
                     queues: (&live).into(),
                     record: large_letter("", origin).revive(),
                 };
-                store.log.commit(vec![append]).await.unwrap();
+                store.wal.commit(vec![append]).await.unwrap();
             }
 
             assert_eq!(scan_origins(&store, "quiet").await, [1]);
-            assert!(store.log.stats().owed_bytes <= BUDGET);
-            store.log.close();
+            assert!(store.wal.stats().owed_bytes <= BUDGET);
+            store.wal.close();
         }
     }
 
@@ -524,7 +524,7 @@ mod tests {
             policy: wal::Policy::DropOldest,
             ..wal::QueueLimits::default()
         };
-        let target = store.log.queue("x/logs/", limits).unwrap();
+        let target = store.wal.queue("x/logs/", limits).unwrap();
         write_each(&store, "", (1..=20).rev()).await;
 
         let all = DeadLetterSelection::default();
@@ -534,21 +534,21 @@ mod tests {
             assert_delivers(&store, "x/logs/", 1..=20)
         );
         assert_eq!(moved.unwrap().letters, 20);
-        store.log.close();
+        store.wal.close();
     }
 
     #[tokio::test]
     async fn shared_queue_of_an_earlier_version_keeps_its_order() {
         let directory = tempfile::tempdir().unwrap();
         let store = open_store(&directory, BUDGET);
-        let shared = open_queue(&store.log, "dead-letters/x".to_owned())
+        let shared = open_queue(&store.wal, "dead-letters/x".to_owned())
             .await
             .unwrap();
         let appends = [("a", 1), ("b", 2), ("a", 3)].map(|(tenant, origin)| wal::Append {
             queues: (&shared).into(),
             record: large_letter(tenant, origin).encode(),
         });
-        store.log.commit(Vec::from(appends)).await.unwrap();
+        store.wal.commit(Vec::from(appends)).await.unwrap();
         write_each(&store, "b", [4]).await;
         assert_eq!(store.items(), [("x".to_owned(), 10)]);
 
@@ -559,16 +559,18 @@ mod tests {
         store.replay(&selection).await.unwrap();
         assert_delivers(&store, "x/logs/b", [2, 4]).await;
         assert_eq!(scan_origins(&store, "a").await, [1, 3]);
-        store.log.close();
+        store.wal.close();
     }
 
     #[tokio::test]
     async fn component_filter_includes_its_endpoints() {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let letters = DeadLetters::new(log.clone());
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let letters = DeadLetters::new(wal.clone());
         for destination in ["x#a", "x#b", "xy"] {
-            let written = letters.write_dead_letters(destination, &[letter(1)]).await;
+            let written = letters
+                .write_dead_letters(destination, &[sample_letter(1)])
+                .await;
             written.unwrap();
         }
         for (component, expected) in [("x", 2), ("x#a", 1), ("x#c", 0)] {
@@ -578,28 +580,31 @@ mod tests {
             };
             assert_eq!(letters.list(&selection).await.unwrap().len(), expected);
         }
-        log.close();
+        wal.close();
     }
 
     #[tokio::test]
     async fn duplicate_letter_is_replayed_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let letters = DeadLetters::new(log.clone());
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let letters = DeadLetters::new(wal.clone());
         letters
-            .write_dead_letters("x", &[letter(1), letter(2)])
+            .write_dead_letters("x", &[sample_letter(1), sample_letter(2)])
             .await
             .unwrap();
-        letters.write_dead_letters("x", &[letter(1)]).await.unwrap();
-        let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
-        assert_eq!(kept[0].letters.len(), 2);
+        letters
+            .write_dead_letters("x", &[sample_letter(1)])
+            .await
+            .unwrap();
+        let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+        assert_eq!(listed[0].letters.len(), 2);
         let moved = letters
             .replay(&DeadLetterSelection::default())
             .await
             .unwrap();
         assert_eq!(moved.letters, 2);
-        let owed = log.find_queue("x/logs/").unwrap().stats().unwrap();
-        assert_eq!(owed.records, 2);
+        let queued = wal.find_queue("x/logs/").unwrap().stats().unwrap();
+        assert_eq!(queued.records, 2);
         assert!(
             letters
                 .list(&DeadLetterSelection::default())
@@ -607,22 +612,20 @@ mod tests {
                 .unwrap()
                 .is_empty()
         );
-        log.close();
+        wal.close();
     }
 
     #[tokio::test]
     async fn different_letters_with_one_id_are_both_listed_and_replayed() {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let (letters, all) = (
-            DeadLetters::new(log.clone()),
-            DeadLetterSelection::default(),
-        );
-        let mut both = [letter(1), letter(1)];
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let letters = DeadLetters::new(wal.clone());
+        let all = DeadLetterSelection::default();
+        let mut both = [sample_letter(1), sample_letter(1)];
         both[1].frame.bytes = "more".into();
         letters.write_dead_letters("x", &both).await.unwrap();
         assert_eq!(letters.list(&all).await.unwrap()[0].letters.len(), 2);
         assert_eq!(letters.replay(&all).await.unwrap().letters, 2);
-        log.close();
+        wal.close();
     }
 }

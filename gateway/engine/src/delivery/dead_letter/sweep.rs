@@ -256,7 +256,7 @@ impl LetterSweep<'_> {
         records: Vec<wal::Record>,
     ) -> Result<(), wal::CommitError> {
         let records = match self.shared_log {
-            Some(log) => log.store_moved(queue, records).await?,
+            Some(shared_log) => shared_log.store_moved(queue, records).await?,
             None => records,
         };
 

@@ -53,13 +53,14 @@ pub(super) struct EndpointHistory {
 }
 
 impl EndpointHistory {
-    pub(super) fn load(log: &wal::Wal, component: &Arc<str>) -> Self {
+    pub(super) fn load(wal: &wal::Wal, component: &Arc<str>) -> Self {
         let is_ours = |name: &str| name.split('#').next() == Some(&**component);
         let mut history = Self {
             component: component.clone(),
             ..Self::default()
         };
-        for queue in log.queues() {
+
+        for queue in wal.queues() {
             if let Some((owner, _)) =
                 QueueKey::parse(&queue.name).filter(|(owner, _)| is_ours(owner))
             {
@@ -69,15 +70,17 @@ impl EndpointHistory {
                     .extend((queue.items > 0).then(|| owner.to_owned()));
             }
         }
-        let (default_prefix, mut listed) = (format!("{DEFAULT}/{component}/"), Vec::new());
-        for tally in log.tallies() {
-            let value = tally.get();
-            if let Some(key) = tally.name().strip_prefix(&default_prefix)
+
+        let default_prefix = format!("{DEFAULT}/{component}/");
+        let mut listed = Vec::new();
+        for counter in wal.tallies() {
+            let value = counter.get();
+            if let Some(key) = counter.name().strip_prefix(&default_prefix)
                 && value > history.default_value
             {
                 (history.default_key, history.default_value) = (Some(key.to_owned()), value);
             }
-            match parse(tally.name()).filter(|(.., name)| is_ours(name)) {
+            match parse_counter_name(counter.name()).filter(|(.., name)| is_ours(name)) {
                 Some((LIST, fingerprint, name)) => {
                     let last = history.last_listed.entry(name.to_owned()).or_default();
                     *last = (*last).max(value >> POSITION_BITS);
@@ -90,6 +93,7 @@ impl EndpointHistory {
                 _ => {}
             }
         }
+
         if let Some(generation) = history.last_listed.values().copied().max() {
             listed.retain(|(value, _)| value >> POSITION_BITS == generation);
             listed.sort_by_key(|(value, _)| *value);
@@ -110,36 +114,40 @@ impl EndpointHistory {
     /// Records the current list, and the removed endpoints with the positions of their replacements.
     pub(super) fn record(
         &mut self,
-        log: &wal::Wal,
+        wal: &wal::Wal,
         list: Vec<RecordedEndpoint>,
         replaced: &[(String, usize)],
         default_key: Option<String>,
     ) {
-        let set = |name: String, value: u64| match log.tally(&name) {
-            Ok(tally) => tally.add(value.saturating_sub(tally.get())),
+        let set_counter = |name: String, value: u64| match wal.tally(&name) {
+            Ok(counter) => counter.add(value.saturating_sub(counter.get())),
             Err(error) => {
                 tracing::warn!(component = %self.component, "failed to record the endpoint list: {error}");
             }
         };
+
         if let Some(key) = default_key.filter(|key| Some(key) != self.default_key.as_ref()) {
-            set(
+            set_counter(
                 format!("{DEFAULT}/{}/{key}", self.component),
                 self.default_value + 1,
             );
         }
+
         if self.list.as_ref() == Some(&list) {
             return;
         }
         self.generation += 1;
         for (old, new) in replaced {
-            let (old, new) = (xxh3_64(old.as_bytes()), &list[*new].name);
-            set(format!("{SUCCESSOR}/{old:016x}/{new}"), self.generation);
+            let old = xxh3_64(old.as_bytes());
+            let new = &list[*new].name;
+            set_counter(format!("{SUCCESSOR}/{old:016x}/{new}"), self.generation);
             self.replacements
                 .insert((old, self.generation), new.clone());
         }
+
         for (position, RecordedEndpoint { name, fingerprint }) in (0..).zip(&list) {
             let value = self.generation << POSITION_BITS | position;
-            set(format!("{LIST}/{fingerprint:016x}/{name}"), value);
+            set_counter(format!("{LIST}/{fingerprint:016x}/{name}"), value);
             self.last_listed.insert(name.clone(), self.generation);
         }
         self.list = Some(list);
@@ -169,7 +177,7 @@ impl EndpointHistory {
 }
 
 /// Splits `KIND/HEX/QUEUE`.
-fn parse(name: &str) -> Option<(&str, u64, &str)> {
+fn parse_counter_name(name: &str) -> Option<(&str, u64, &str)> {
     let (kind, rest) = name.split_once('/')?;
     let (number, queue) = rest.split_once('/')?;
     Some((kind, u64::from_str_radix(number, 16).ok()?, queue))

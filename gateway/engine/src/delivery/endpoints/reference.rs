@@ -6,10 +6,12 @@ use crate::{batch::component_of, delivery::handoff::EndpointReference};
 impl EndpointReference {
     /// The endpoint that delivers the queues of `destination`. `None` if the WAL has no list of
     /// endpoints for its component.
-    pub(crate) fn of(wal: &wal::Wal, destination: &str) -> Option<Self> {
+    pub(crate) fn for_destination(wal: &wal::Wal, destination: &str) -> Option<Self> {
         let history = EndpointHistory::load(wal, &component_of(destination).into());
         let list = history.list.as_ref()?;
-        let listed = list.iter().position(|one| one.name == destination);
+        let listed = list
+            .iter()
+            .position(|endpoint| endpoint.name == destination);
         let position = listed.or_else(|| history.successors().get(destination).copied());
         Some(position.map_or_else(Self::default, |position| Self {
             fingerprint: list[position].fingerprint,

@@ -101,7 +101,8 @@ impl HandoffInbox {
     /// # Errors
     /// If this node cannot deliver the records or has no space for them.
     pub async fn receive(&self, chunk: Bytes) -> Result<(), InboxError> {
-        let (chunk, inbox) = (HandoffChunk::from_bytes(chunk)?, self.clone());
+        let chunk = HandoffChunk::from_bytes(chunk)?;
+        let inbox = self.clone();
         let mut state = self.state.clone().lock_owned().await;
         // A commit continues after a request times out, so the lock must outlive the request too.
         let task = tokio::spawn(async move { inbox.store(&mut state, &chunk).await });
@@ -113,7 +114,10 @@ impl HandoffInbox {
         let slot = chunk.origin % DEDUPLICATION_SLOTS;
         let counter = wal.tally(&format!("handoff received {slot}"))?;
         let last_stored = counter.get();
-        let stored = chunk.records.iter().position(|one| one.id == last_stored);
+        let stored = chunk
+            .records
+            .iter()
+            .position(|record| record.id == last_stored);
         let records = &chunk.records[stored.map_or(0, |index| index + 1)..];
         let Some(last) = records.last() else {
             return Ok(());
@@ -121,6 +125,7 @@ impl HandoffInbox {
         if state.is_closed {
             return Err(InboxError::Closed);
         }
+
         let queue = self.queue_for(state, chunk, records).await?;
         let was_empty = queue.pending_records() == 0;
         let append = |record: &HandoffRecord| wal::Append {
@@ -131,6 +136,7 @@ impl HandoffInbox {
         // Counters wrap, so an increment can set any value.
         let counts = vec![(counter, last.id.wrapping_sub(last_stored))];
         let committed = wal.commit_counting(appends, counts).await;
+
         if was_empty {
             self.services.queues().rescan();
         }
@@ -163,6 +169,7 @@ impl HandoffInbox {
             }
             return Ok(DeadLetters::new(wal).queue(&name, tenant).await?);
         }
+
         let (destination, key) = QueueKey::parse(&chunk.queue)
             .ok_or_else(|| InboxError::UnknownQueue(chunk.queue.clone()))?;
         let (name, pool) = if self.services.queues().has_backlog(destination) {
@@ -178,14 +185,16 @@ impl HandoffInbox {
             };
             let lookup = state.last_lookup.insert(lookup);
             if let Some(totals) = &mut lookup.evicting {
-                reserve(totals, records)?;
+                reserve_capacity(totals, records)?;
             }
             let name = key.queue_name(&lookup.name, QueueLocation::Inherited(chunk.origin));
             (name, wal::Pool::Destination(lookup.name.clone()))
         };
+
         if !wal.has_spare_space(&pool, records.iter().map(stored_bytes).sum()) {
             return Err(InboxError::NoSpace);
         }
+
         // Creating a queue blocks on an fsync.
         let open = move || wal.queue(&name, wal::QueueLimits::default());
         let opened = wal::spawn_blocking(open).await;
@@ -240,7 +249,10 @@ fn stored_bytes(record: &HandoffRecord) -> u64 {
 }
 
 /// Adds records to the totals of a queue, and fails if they exceed its limits.
-fn reserve(totals: &mut wal::QueueStats, records: &[HandoffRecord]) -> Result<(), InboxError> {
+fn reserve_capacity(
+    totals: &mut wal::QueueStats,
+    records: &[HandoffRecord],
+) -> Result<(), InboxError> {
     for record in records {
         totals.records += 1;
         totals.items = totals.items.saturating_add(record.items);

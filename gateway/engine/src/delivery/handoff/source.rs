@@ -138,7 +138,7 @@ impl<'a> HandoffSource<'a> {
         queues.sort_by_cached_key(|(destination, stats)| {
             (
                 destination.clone(),
-                Reverse(QueueLocation::of(&stats.name).depth()),
+                Reverse(QueueLocation::from_queue_name(&stats.name).depth()),
                 stats.oldest,
             )
         });
@@ -151,7 +151,7 @@ impl<'a> HandoffSource<'a> {
             identity.add(rand::random());
         }
         self.sync().await?;
-        let mut progressed = Instant::now();
+        let mut last_progress = Instant::now();
         loop {
             let records = self.summary.records;
             self.unreachable.clear();
@@ -164,9 +164,9 @@ impl<'a> HandoffSource<'a> {
                 }
             }
             if self.summary.records > records {
-                progressed = Instant::now();
+                last_progress = Instant::now();
             }
-            if self.pending().is_empty() || progressed.elapsed() >= STALL_TIMEOUT {
+            if self.pending().is_empty() || last_progress.elapsed() >= STALL_TIMEOUT {
                 return Ok(());
             }
             sleep(RETRY_INTERVAL).await;
@@ -183,13 +183,16 @@ impl<'a> HandoffSource<'a> {
         let Some(queue) = self.wal.find_queue(name) else {
             return Ok(());
         };
+
         let endpoint = self.endpoints.entry(destination.to_owned());
         let header = HandoffChunk {
             queue: name.to_owned(),
             origin: xxh3_64_with_seed(name.as_bytes(), identity),
-            endpoint: *endpoint.or_insert_with(|| EndpointReference::of(self.wal, destination)),
+            endpoint: *endpoint
+                .or_insert_with(|| EndpointReference::for_destination(self.wal, destination)),
             ..HandoffChunk::default()
         };
+
         let mut nodes = self.target.nodes();
         nodes.retain(|node| !self.unreachable.contains(node));
         // Rendezvous hashing spreads the queues, and resumes each on the node that has its start.
@@ -198,6 +201,7 @@ impl<'a> HandoffSource<'a> {
             QueueKey::parse(name).map(|(_, key)| key.queue_name(destination, QueueLocation::First));
         let seed = xxh3_64_with_seed(first_name.as_deref().unwrap_or(name).as_bytes(), identity);
         nodes.sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), seed));
+
         let mut last_error = TransferError::NoNode;
         for node in nodes {
             match self.transfer_to(&node, &queue, &header).await {
@@ -214,7 +218,8 @@ impl<'a> HandoffSource<'a> {
         queue: &wal::Queue,
         header: &HandoffChunk,
     ) -> Result<(), TransferError> {
-        let (mut reader, mut start) = (queue.reader()?, None);
+        let mut reader = queue.reader()?;
+        let mut start = None;
         loop {
             let entries = read_chunk(&mut reader).await?;
             let Some(first) = entries.first() else {
@@ -250,7 +255,7 @@ impl<'a> HandoffSource<'a> {
             payload: stored.payload.clone(),
             attributes: record::attributes_for_transfer(
                 stored,
-                QueueLocation::of(&header.queue),
+                QueueLocation::from_queue_name(&header.queue),
                 start.max(handover),
             ),
             items: stored.items,
@@ -261,7 +266,7 @@ impl<'a> HandoffSource<'a> {
     async fn send(&mut self, node: &str, chunk: Bytes) -> Result<(), TransferError> {
         let mut deadline = None;
         let message = loop {
-            let began = Instant::now();
+            let start = Instant::now();
             match self.target.send(node, chunk.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(PeerError::Refused(refusal)) if deadline.is_none() => {
@@ -269,7 +274,7 @@ impl<'a> HandoffSource<'a> {
                 }
                 // A node that restarts refuses requests for a moment, and may have the chunk.
                 Err(error) => {
-                    if Instant::now() >= *deadline.get_or_insert(began + UNREACHABLE_TIMEOUT) {
+                    if Instant::now() >= *deadline.get_or_insert(start + UNREACHABLE_TIMEOUT) {
                         self.unreachable.insert(node.to_owned());
                         break match error {
                             PeerError::Refused(refusal) => refusal.to_string(),
@@ -293,7 +298,8 @@ impl<'a> HandoffSource<'a> {
 
 /// Reads the next chunk. Its bounds do not depend on timing, so a resumed handoff repeats them.
 async fn read_chunk(reader: &mut wal::Reader) -> Result<Vec<wal::Entry>, wal::Error> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     while bytes < CHUNK_BYTES
         && entries.len() < CHUNK_RECORDS
         && reader.queue().pending_records() > entries.len() as u64

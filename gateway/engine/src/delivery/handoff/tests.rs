@@ -63,7 +63,8 @@ impl TestNode {
     }
 
     fn records(&self, destination: &str) -> Vec<wal::Record> {
-        let (wal, mut records) = (self.services.wal(), Vec::new());
+        let wal = self.services.wal();
+        let mut records = Vec::new();
         for stats in wal.queues() {
             if QueueKey::parse(&stats.name).is_some_and(|(owner, _)| owner == destination) {
                 let queue = wal.find_queue(&stats.name).unwrap();
@@ -109,7 +110,7 @@ struct FaultyTarget {
     hanging: Notify,
 }
 
-fn target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> FaultyTarget {
+fn faulty_target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> FaultyTarget {
     FaultyTarget {
         inboxes: nodes.iter().map(|node| node.inbox.clone()).collect(),
         wals: nodes
@@ -153,7 +154,7 @@ impl HandoffTarget for FaultyTarget {
     }
 }
 
-fn nodes<const N: usize>(directory: &Path) -> [TestNode; N] {
+fn open_nodes<const N: usize>(directory: &Path) -> [TestNode; N] {
     std::array::from_fn(|index| TestNode::open(directory, &index.to_string()))
 }
 
@@ -180,9 +181,9 @@ async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSum
 #[tokio::test]
 async fn chunk_with_lost_response_is_stored_once() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     source.fill(QUEUE, CHUNK + 5).await;
-    let lossy = target(&[&peer], |_, request| match request {
+    let lossy = faulty_target(&[&peer], |_, request| match request {
         0 => Fault::LoseResponse,
         _ => Fault::None,
     });
@@ -194,9 +195,9 @@ async fn chunk_with_lost_response_is_stored_once() {
 #[tokio::test]
 async fn handoff_resumes_without_duplicates_after_both_sides_crash() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     source.fill(QUEUE, 3 * CHUNK).await;
-    let hanging = target(&[&peer], |_, request| match request {
+    let hanging = faulty_target(&[&peer], |_, request| match request {
         1 => Fault::HangAfterCommit,
         _ => Fault::None,
     });
@@ -207,8 +208,10 @@ async fn handoff_resumes_without_duplicates_after_both_sides_crash() {
     for node in [source, peer] {
         node.services.wal().clone().abort();
     }
-    let [source, peer] = nodes(directory.path());
-    let summary = source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    let [source, peer] = open_nodes(directory.path());
+    let summary = source
+        .hand_off(&faulty_target(&[&peer], |_, _| Fault::None))
+        .await;
     assert_eq!((summary.items, summary.remaining_items), (2 * CHUNK, 0));
     let times = peer
         .records(EXPORTER)
@@ -220,9 +223,9 @@ async fn handoff_resumes_without_duplicates_after_both_sides_crash() {
 #[tokio::test]
 async fn rest_of_a_queue_goes_to_another_node_behind_a_barrier() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, one, other] = nodes(directory.path());
+    let [source, one, other] = open_nodes(directory.path());
     source.fill(QUEUE, 2 * CHUNK).await;
-    let filling = target(&[&one, &other], |_, request| match request {
+    let filling = faulty_target(&[&one, &other], |_, request| match request {
         1 => Fault::Refuse,
         _ => Fault::None,
     });
@@ -241,12 +244,12 @@ async fn rest_of_a_queue_goes_to_another_node_behind_a_barrier() {
 #[tokio::test]
 async fn unreachable_and_leaving_nodes_are_skipped() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, unreachable, leaving, healthy] = nodes(directory.path());
+    let [source, unreachable, leaving, healthy] = open_nodes(directory.path());
     for tenant in 0..12 {
         source.fill(&format!("{QUEUE}{tenant}"), 1).await;
     }
     leaving.inbox.close().await;
-    let peers = target(&[&unreachable, &leaving, &healthy], |node, _| match node {
+    let peers = faulty_target(&[&unreachable, &leaving, &healthy], |node, _| match node {
         0 => Fault::Unreachable,
         _ => Fault::None,
     });
@@ -257,7 +260,7 @@ async fn unreachable_and_leaving_nodes_are_skipped() {
 #[tokio::test]
 async fn data_stays_if_the_peer_would_evict_it_or_not_deliver_it() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     source.fill(QUEUE, 6).await;
     source.fill("loki.write.gone/logs/", 2).await;
     peer.fill(QUEUE, 6).await;
@@ -267,7 +270,7 @@ async fn data_stays_if_the_peer_would_evict_it_or_not_deliver_it() {
         ..wal::QueueLimits::default()
     };
     peer.services.wal().queue(QUEUE, limits).unwrap();
-    let summary = hand_off_paused(&source, &target(&[&peer], |_, _| Fault::None)).await;
+    let summary = hand_off_paused(&source, &faulty_target(&[&peer], |_, _| Fault::None)).await;
     assert_eq!((summary.items, summary.remaining_items), (0, 8));
     assert!(summary.errors[EXPORTER].contains("size limit"));
     assert!(summary.errors["loki.write.gone"].contains("is not running"));
@@ -277,7 +280,7 @@ async fn data_stays_if_the_peer_would_evict_it_or_not_deliver_it() {
 #[tokio::test]
 async fn handoff_leaves_the_peer_space_for_its_own_data() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     let limits = wal::QueueLimits {
         policy: wal::Policy::DropOldest,
         ..wal::QueueLimits::default()
@@ -287,7 +290,7 @@ async fn handoff_leaves_the_peer_space_for_its_own_data() {
         .unwrap();
     peer.fill(QUEUE, 6 * CHUNK).await;
     source.fill(QUEUE, 8 * CHUNK).await;
-    let summary = hand_off_paused(&source, &target(&[&peer], |_, _| Fault::None)).await;
+    let summary = hand_off_paused(&source, &faulty_target(&[&peer], |_, _| Fault::None)).await;
     assert!(
         summary.items > 0 && summary.errors[EXPORTER].contains("free space"),
         "{summary:?}"
@@ -299,7 +302,7 @@ async fn handoff_leaves_the_peer_space_for_its_own_data() {
 #[tokio::test]
 async fn dead_letters_and_held_data_join_the_queues_of_the_peer() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     let queues = [
         "dead-letters/loki.write.out",
         "loki.process.lines/logs/team",
@@ -312,7 +315,9 @@ async fn dead_letters_and_held_data_join_the_queues_of_the_peer() {
         source.fill(queue, 3).await;
         peer.fill(queue, 1).await;
     }
-    source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    source
+        .hand_off(&faulty_target(&[&peer], |_, _| Fault::None))
+        .await;
     for queue in queues {
         assert_eq!(
             peer.services
@@ -328,14 +333,16 @@ async fn dead_letters_and_held_data_join_the_queues_of_the_peer() {
 #[tokio::test]
 async fn data_follows_its_endpoint_when_queue_names_differ() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, peer] = nodes(directory.path());
+    let [source, peer] = open_nodes(directory.path());
     source.configure(&["http://internal"]);
     source.fill(QUEUE, 3).await;
     peer.configure(&["http://vendor"]);
     let names = peer.configure(&["http://internal", "http://vendor"]);
     assert_eq!(&*names[1], EXPORTER);
     let _running = peer.services.queues().register(names[0].clone());
-    source.hand_off(&target(&[&peer], |_, _| Fault::None)).await;
+    source
+        .hand_off(&faulty_target(&[&peer], |_, _| Fault::None))
+        .await;
     assert_eq!(peer.records(&names[0]).len(), 3);
     assert!(peer.records(EXPORTER).is_empty());
 }

@@ -30,7 +30,7 @@ impl Consumer for StagingDestination {
     }
 }
 
-fn batch(body: &'static str) -> Batch {
+fn logs_batch(body: &'static str) -> Batch {
     let otlp = OtlpPayload::plain(Signal::Logs, 3, Bytes::from_static(body.as_bytes()));
     Batch {
         context: BatchContext::default(),
@@ -44,7 +44,8 @@ struct DroppingProcessor(StagingDestination, Counter);
 impl Consumer for DroppingProcessor {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (signal, tenant) = (batch.signal(), batch.context.tenant.clone());
+            let signal = batch.signal();
+            let tenant = batch.context.tenant.clone();
             let mut staged = self.0.consume(batch).await?;
             staged.effects.add(&self.1, 1);
             let effects = &mut staged.effects;
@@ -55,8 +56,11 @@ impl Consumer for DroppingProcessor {
 }
 
 /// Opens the services of a process with a WAL in `folder`.
-fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, StagingDestination) {
-    let mut options = wal::Options::new(folder);
+fn open_services(
+    directory: &std::path::Path,
+    window: Duration,
+) -> (Services, Intake, StagingDestination) {
+    let mut options = wal::Options::new(directory);
     options.request_age = window;
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(options).unwrap());
@@ -73,14 +77,15 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Stagin
 
 #[tokio::test]
 async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
-    for (window, kept) in [(Duration::from_secs(60), 2), (Duration::ZERO, 6)] {
-        let folder = tempfile::tempdir().unwrap();
+    for (window, stored) in [(Duration::from_secs(60), 2), (Duration::ZERO, 6)] {
+        let directory = tempfile::tempdir().unwrap();
         for round in 1..=3 {
-            let (services, intake, to) = life(folder.path(), window);
+            let (services, intake, to) = open_services(directory.path(), window);
             for body in ["one", "two"] {
-                let taken = intake.submit(&to, batch(body)).await;
-                assert_eq!(taken, Ok(AcceptedBatch::default()), "a success either way");
+                let result = intake.submit(&to, logs_batch(body)).await;
+                assert_eq!(result, Ok(AcceptedBatch::default()), "a success either way");
             }
+
             let metrics = services.metrics().encode().unwrap();
             let row = |outcome: &str, items: u64| {
                 format!(
@@ -96,8 +101,9 @@ async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
                 let repeated = row("repeated", 6 * (round - 1));
                 assert_eq!(metrics.contains(&repeated), round > 1, "{metrics}");
             }
+
             if round == 3 {
-                assert_eq!(to.0.stats().unwrap().records, kept);
+                assert_eq!(to.0.stats().unwrap().records, stored);
             }
             services.wal().clone().close();
         }
@@ -119,8 +125,8 @@ impl Consumer for FanOut {
 
 #[tokio::test]
 async fn full_queue_does_not_block_another_destination() {
-    let folder = tempfile::tempdir().unwrap();
-    let (services, intake, _) = life(folder.path(), Duration::ZERO);
+    let directory = tempfile::tempdir().unwrap();
+    let (services, intake, _) = open_services(directory.path(), Duration::ZERO);
     let queue = |name: &str, records| {
         let limits = wal::QueueLimits {
             records,
@@ -128,32 +134,36 @@ async fn full_queue_does_not_block_another_destination() {
         };
         services.wal().queue(name, limits).unwrap()
     };
-    let (well, away) = (
-        queue("a.b.well/logs/", Some(3)),
-        queue("a.b.away/logs/", Some(1)),
-    );
+    let healthy = queue("a.b.well/logs/", Some(3));
+    let down = queue("a.b.away/logs/", Some(1));
     let both = FanOut(
-        StagingDestination(well.clone()),
-        StagingDestination(away.clone()),
+        StagingDestination(healthy.clone()),
+        StagingDestination(down.clone()),
     );
+
     for _ in 0..3 {
-        intake.submit(&both, batch("one")).await.unwrap();
+        intake.submit(&both, logs_batch("one")).await.unwrap();
     }
-    let owed = [&well, &away].map(wal::Queue::pending_records);
-    assert_eq!(owed, [3, 1]);
+    let pending = [&healthy, &down].map(wal::Queue::pending_records);
+    assert_eq!(pending, [3, 1]);
     let missed = "component=\"a.b.away\",signal=\"logs\",tenant=\"\",outcome=\"dropped\",\
                   reason=\"queue_full\"} 6\n";
     let metrics = services.metrics().encode().unwrap();
     assert!(metrics.contains(missed), "{metrics}");
+
     // If no destination has space, the request is refused and nothing is dropped.
-    let refusal = intake.submit(&both, batch("two")).await.unwrap_err();
+    let refusal = intake.submit(&both, logs_batch("two")).await.unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
+
     // A component's journal does not count as a destination.
-    let noting = FanOut(
+    let with_journal = FanOut(
         StagingDestination(queue("journal/a.b.c:", None)),
-        StagingDestination(away),
+        StagingDestination(down),
     );
-    let refusal = intake.submit(&noting, batch("three")).await.unwrap_err();
+    let refusal = intake
+        .submit(&with_journal, logs_batch("three"))
+        .await
+        .unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
     assert_eq!(
         services.metrics().encode().unwrap().matches(missed).count(),
@@ -166,10 +176,11 @@ async fn full_queue_does_not_block_another_destination() {
 fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
     use crate::batch::QueueRole::{Backlog, Share};
 
-    let folder = tempfile::tempdir().unwrap();
-    let (services, ..) = life(folder.path(), Duration::ZERO);
+    let directory = tempfile::tempdir().unwrap();
+    let (services, ..) = open_services(directory.path(), Duration::ZERO);
     let staged = |owner: &str| {
-        let (name, limits) = (format!("{owner}/logs/"), wal::QueueLimits::default());
+        let name = format!("{owner}/logs/");
+        let limits = wal::QueueLimits::default();
         let record = super::super::record_of(&BatchContext::default(), Bytes::new(), 1);
         let mut staged = StagedWrites::append(services.wal().queue(&name, limits).unwrap(), record);
         match owner {
@@ -216,12 +227,12 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
 
 #[tokio::test]
 async fn processor_counts_apply_once_and_only_on_commit() {
-    let folder = tempfile::tempdir().unwrap();
-    let (services, intake, to) = life(folder.path(), Duration::from_secs(60));
+    let directory = tempfile::tempdir().unwrap();
+    let (services, intake, to) = open_services(directory.path(), Duration::from_secs(60));
     let queue = to.0.clone();
     let component = DroppingProcessor(to, Counter::default());
     for _ in 0..2 {
-        intake.submit(&component, batch("one")).await.unwrap();
+        intake.submit(&component, logs_batch("one")).await.unwrap();
         assert_eq!(component.1.get(), 1, "the second request is a duplicate");
     }
     let limits = wal::QueueLimits {
@@ -229,7 +240,10 @@ async fn processor_counts_apply_once_and_only_on_commit() {
         ..wal::QueueLimits::default()
     };
     queue.set_limits(limits).unwrap();
-    let refusal = intake.submit(&component, batch("two")).await.unwrap_err();
+    let refusal = intake
+        .submit(&component, logs_batch("two"))
+        .await
+        .unwrap_err();
     assert_eq!((refusal.reason, component.1.get()), ("queue_full", 1));
     let metrics = services.metrics().encode().unwrap();
     for outcome in [
@@ -248,29 +262,30 @@ fn large_body_is_copied_only_if_it_would_retain_more_memory() {
     const LARGE: usize = wal::SHARED_BYTES_MIN;
     // Bytes before the body in its buffer, in the body, and after it; whether the rest is still in
     // use.
-    for (before, length, behind, is_shared, is_copied) in [
+    for (before, length, after, is_shared, is_copied) in [
         (9, LARGE, 0, false, false),
         (9, LARGE, 0, true, true),
         (9, LARGE, LARGE, false, true),
         (4 * LARGE, LARGE, 0, false, true),
         (9, LARGE - 1, 1 << 20, true, false),
     ] {
-        let mut buffer = bytes::BytesMut::zeroed(before + length + behind);
+        let mut buffer = bytes::BytesMut::zeroed(before + length + after);
         buffer[before] = 7;
         drop(buffer.split_to(before));
         let body = buffer.split_to(length).freeze();
         let _rest = is_shared.then_some(buffer);
-        let (address, wanted) = (body.as_ptr(), body.to_vec());
+        let address = body.as_ptr();
+        let wanted = body.to_vec();
         let own = in_own_buffer(body);
         assert!(own == wanted);
-        assert_eq!(own.as_ptr() != address, is_copied, "{before} {behind}");
+        assert_eq!(own.as_ptr() != address, is_copied, "{before} {after}");
     }
 }
 
 #[tokio::test]
 async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut options = wal::Options::new(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = wal::Options::new(directory.path());
     options.budget_bytes = Some(4096);
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     services.open(wal::Wal::open(options).unwrap());
@@ -286,23 +301,21 @@ async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full(
     });
     let intake = Intake::new(&ComponentContext::alone("a.b.source", services.clone()));
     while intake
-        .submit(&StagingDestination(down.clone()), batch("one"))
+        .submit(&StagingDestination(down.clone()), logs_batch("one"))
         .await
         .is_ok()
     {}
-    let (full, both) = (
-        down.pending_records(),
-        FanOut(
-            StagingDestination(down.clone()),
-            StagingDestination(up.clone()),
-        ),
+    let full = down.pending_records();
+    let both = FanOut(
+        StagingDestination(down.clone()),
+        StagingDestination(up.clone()),
     );
 
-    let refusal = intake.submit(&both, batch("two")).await.unwrap_err();
+    let refusal = intake.submit(&both, logs_batch("two")).await.unwrap_err();
     assert_eq!((refusal.reason, up.pending_records()), ("log_full", 0));
     intake
         .without_backpressure()
-        .submit(&both, batch("two"))
+        .submit(&both, logs_batch("two"))
         .await
         .unwrap();
     assert_eq!((down.pending_records(), up.pending_records()), (full, 1));

@@ -32,7 +32,7 @@ impl QueueAdmin {
             for record in &mut records {
                 record.attributes = record::attributes_for_transfer(
                     record,
-                    QueueLocation::of(source.name()),
+                    QueueLocation::from_queue_name(source.name()),
                     barrier,
                 );
             }

@@ -20,8 +20,8 @@ impl QueueAdmin {
         target: Option<&wal::Queue>,
         done: &mut QueueContents,
     ) -> Result<(), QueueOperationError> {
-        let log = self.services.shared_log().get();
-        let Some(fence) = log.and_then(|log| log.fence(queue.name())) else {
+        let shared_log = self.services.shared_log().get();
+        let Some(fence) = shared_log.and_then(|shared_log| shared_log.fence(queue.name())) else {
             return self.consume(queue, operation, target, done).await;
         };
 
@@ -48,7 +48,7 @@ impl QueueAdmin {
     /// Fills `head` up to `limit` records with unread ones of average size.
     pub(super) fn estimate_unread_head(&self, head: &mut QueueContents, limit: u64) {
         let queue = head.key.queue_name(&head.destination, QueueLocation::First);
-        if head.places.contains(&QueueLocation::First)
+        if head.locations.contains(&QueueLocation::First)
             && let Some(unread) = self.services.shared_log().unread(&queue)
             && unread.records > 0
         {

@@ -117,7 +117,7 @@ impl SuspendedQueue {
 /// The consumers of one queue pair. Dropping it stops them.
 struct RunningConsumers {
     pair: Arc<QueuePair>,
-    places: Vec<QueueLocation>,
+    locations: Vec<QueueLocation>,
     /// The consumers own the token, so that it is freed while the pair is suspended.
     stop: Weak<CancellationToken>,
     /// Items that the pair had accepted when it was last seen in use, and when that was.
@@ -157,13 +157,16 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// Runs until the stop token is cancelled and all consumers have ended.
     pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), wal::Error> {
-        let (sender, stop) = (self.sender, self.stop.clone());
+        let sender = self.sender;
+        let stop = self.stop.clone();
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
         let mut removable = Vec::new();
+
         let mut all: Vec<Owned> = lock(&sender.queues).keys().cloned().collect();
         // A fixed order makes simulations repeatable.
         all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
+
         loop {
             tokio::select! {
                 () = sender.opened.notify.notified() => {
@@ -199,6 +202,7 @@ impl<'a> ConsumerSupervisor<'a> {
                 }
             }
         }
+
         while self.tasks.join_next().await.is_some() {}
         Ok(())
     }
@@ -214,23 +218,26 @@ impl<'a> ConsumerSupervisor<'a> {
                 .entry(owned.clone())
                 .or_insert_with(|| RunningConsumers {
                     pair: pair.clone(),
-                    places: Vec::new(),
+                    locations: Vec::new(),
                     stop: Weak::new(),
                     last_use: (0, Instant::now()),
                 });
+
             let mut queues = pair.queues();
-            queues.retain(|(place, _)| !running.places.contains(place));
+            queues.retain(|(location, _)| !running.locations.contains(location));
             running
-                .places
-                .extend(queues.iter().map(|(place, _)| *place));
-            for (place, queue) in queues {
+                .locations
+                .extend(queues.iter().map(|(location, _)| *location));
+
+            for (location, queue) in queues {
                 sender
                     .ctx
                     .services()
                     .tenants()
                     .attach_queue(&owned.1.tenant, &queue);
-                let (owned, pair) = (owned.clone(), pair.clone());
-                let slot = QueueSlot { pair, place };
+                let owned = owned.clone();
+                let pair = pair.clone();
+                let slot = QueueSlot { pair, location };
                 let opened = SuspendedQueue {
                     owned,
                     slot,
@@ -252,36 +259,48 @@ impl<'a> ConsumerSupervisor<'a> {
     }
 
     fn start_consumer(&mut self, suspended: SuspendedQueue) {
-        let (sender, may_suspend) = (self.sender, self.may_suspend(&suspended.owned));
-        let (pair, place) = (suspended.slot.pair.clone(), suspended.slot.place);
+        let sender = self.sender;
+        let may_suspend = self.may_suspend(&suspended.owned);
+        let pair = suspended.slot.pair.clone();
+        let location = suspended.slot.location;
         // The pair may have been closed, and even opened again, while the queue was suspended.
         let running = self.running.get_mut(&suspended.owned);
         let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
         let Some(running) = running.filter(|_| !suspended.queue.is_removed()) else {
             return;
         };
+
         let stop = running.stop.upgrade();
         let stop = stop.unwrap_or_else(|| Arc::new(self.stop.child_token()));
         running.stop = Arc::downgrade(&stop);
         running.update_charge();
+
         let key = &suspended.owned.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
-            let (services, ceiling) = (sender.ctx.services(), self.settings.consumers);
+            let services = sender.ctx.services();
+            let ceiling = self.settings.consumers;
             Arc::new(
                 if services.ledger().tenant_label(&key.tenant) == key.tenant {
-                    AdaptiveConcurrency::of(services.metrics(), &sender.name(), key, ceiling)
+                    AdaptiveConcurrency::with_metric(
+                        services.metrics(),
+                        &sender.name(),
+                        key,
+                        ceiling,
+                    )
                 } else {
                     AdaptiveConcurrency::without_metric(ceiling)
                 },
             )
         });
         // The failures of parked data must not lower the concurrency of other data.
-        let limit = if place.is_parked() {
+        let limit = if location.is_parked() {
             &Arc::new(AdaptiveConcurrency::without_metric(self.settings.consumers))
         } else {
             &*limit
         };
-        let (queue, slot) = (suspended.queue.clone(), QueueSlot { pair, place });
+
+        let queue = suspended.queue.clone();
+        let slot = QueueSlot { pair, location };
         let context = sender.context(
             key,
             &queue,
@@ -290,7 +309,7 @@ impl<'a> ConsumerSupervisor<'a> {
             &self.bisection,
         );
         let consumer = sender.consumer(context, queue, slot, &self.settings, suspended.is_sparse);
-        let supervised = supervise(Arc::new(consumer), stop, may_suspend);
+        let supervised = supervise_consumer(Arc::new(consumer), stop, may_suspend);
         self.tasks
             .spawn(supervised.map(|is_idle| is_idle.then_some(suspended)));
     }
@@ -308,19 +327,21 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// Removes the temporary queues that are empty, and returns how many it removed.
     async fn remove_temporary_queues(&mut self) -> usize {
-        let (services, mut removed) = (self.sender.ctx.services(), 0);
+        let services = self.sender.ctx.services();
+        let mut removed = 0;
         for running in self.running.values_mut() {
-            if removed >= REMOVALS_PER_ROUND || !running.places.iter().copied().any(is_temporary) {
+            if removed >= REMOVALS_PER_ROUND || !running.locations.iter().copied().any(is_temporary)
+            {
                 continue;
             }
-            for (place, queue) in running.pair.queues() {
-                if !is_temporary(place) || queue.pending_records() > 0 {
+            for (location, queue) in running.pair.queues() {
+                if !is_temporary(location) || queue.pending_records() > 0 {
                     continue;
                 }
                 let _stopped = services.queues().lock_of(queue.name()).preempt().await;
                 if queue.is_removed() || services.ledger().retire_queue(queue.name()).await {
-                    running.pair.close(place);
-                    running.places.retain(|other| *other != place);
+                    running.pair.close(location);
+                    running.locations.retain(|other| *other != location);
                     removed += 1;
                 }
             }
@@ -339,7 +360,9 @@ impl<'a> ConsumerSupervisor<'a> {
         } else {
             IDLE_TIMEOUT
         };
-        let (now, mut idle) = (Instant::now(), Vec::new());
+
+        let now = Instant::now();
+        let mut idle = Vec::new();
         for (owned, running) in &mut self.running {
             // A request that is refused after it was staged starts no consumer.
             running.update_charge();
@@ -367,6 +390,7 @@ impl<'a> ConsumerSupervisor<'a> {
                     .is_none_or(|items| items == running.last_use.0)
             })
         });
+
         let services = self.sender.ctx.services();
         let mut has_leftovers = false;
         for owned in &idle {
@@ -377,12 +401,14 @@ impl<'a> ConsumerSupervisor<'a> {
             else {
                 continue;
             };
+
             for (_, queue) in pair.queues() {
                 let _stopped = services.queues().lock_of(queue.name()).preempt().await;
                 if !queue.is_removed() {
                     services.ledger().retire_queue(queue.name()).await;
                 }
             }
+
             // If data arrived in the meantime, the queue is still there and is opened again.
             lock(&self.sender.queues).remove(owned);
             has_leftovers |= pair
@@ -404,17 +430,20 @@ fn is_temporary(location: QueueLocation) -> bool {
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command
 /// works on it, and restarts after a panic, which affects only its own tenant. If it `may_suspend`, it
 /// also ends when it is idle, and returns true.
-async fn supervise(
+async fn supervise_consumer(
     consumer: Arc<QueueConsumer>,
     stop: Arc<CancellationToken>,
     may_suspend: bool,
 ) -> bool {
-    let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
+    let ctx = &consumer.ctx;
+    let queue = consumer.queue.name();
     let queue_lock = ctx.services().queues().lock_of(queue);
+
     while let Some(guard) = stop.run_until_cancelled(queue_lock.acquire()).await {
         if consumer.queue.is_removed() {
             break;
         }
+
         let pause = stop.child_token();
         let mut run = pin!(AssertUnwindSafe(consumer.clone().run(pause.clone())).catch_unwind());
         let ended = tokio::select! {
@@ -440,8 +469,10 @@ async fn supervise(
             }
         };
         drop(guard);
+
         if ended.is_err() {
-            let (component, key) = (ctx.id(), &consumer.context.key);
+            let component = ctx.id();
+            let key = &consumer.sender.key;
             tracing::error!(
                 %component, signal = %key.signal, tenant = %key.tenant, retry_in = ?PANIC_BACKOFF,
                 "delivery panicked"

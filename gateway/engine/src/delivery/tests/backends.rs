@@ -207,21 +207,23 @@ impl BackendModel {
     /// Processes a request, and returns the status, the error message and the number of written
     /// samples.
     fn ingest(&self, state: &mut BackendState, items: &[TestItem]) -> (u16, String, Option<usize>) {
-        let (mut newest, mut stored) = (state.newest.clone(), Vec::new());
+        let mut newest = state.newest.clone();
+        let mut stored = Vec::new();
         let mut refused: Option<String> = None;
-        let late = |item: &TestItem, newest: &HashMap<u32, (i64, u32)>| {
+        let is_late = |item: &TestItem, newest: &HashMap<u32, (i64, u32)>| {
             let last = newest.get(&item.series);
             last.is_some_and(|(time, number)| {
                 item.time < *time || item.time == *time && item.number != *number
             })
         };
+
         for item in items {
             let fault = match self.kind {
                 BackendKind::Mimir if item.fault == ItemFault::Series => Some(
                     "user=a: per-user series limit of 9 exceeded (err-mimir-max-series-per-user)"
                         .to_owned(),
                 ),
-                BackendKind::Mimir if late(item, &newest) => Some(format!(
+                BackendKind::Mimir if is_late(item, &newest) => Some(format!(
                     "user=a: ... (err-mimir-sample-out-of-order). The affected sample has timestamp \
                      {} and is from series s{{n=\"{}\"}}",
                     humantime::format_rfc3339_millis(
@@ -229,11 +231,11 @@ impl BackendModel {
                     ),
                     item.series
                 )),
-                BackendKind::Thanos if late(item, &newest) => Some("conflict".to_owned()),
-                BackendKind::RemoteWrite2 if late(item, &newest) => {
+                BackendKind::Thanos if is_late(item, &newest) => Some("conflict".to_owned()),
+                BackendKind::RemoteWrite2 if is_late(item, &newest) => {
                     Some("out of order sample for series ...".to_owned())
                 }
-                BackendKind::Prometheus if late(item, &newest) => {
+                BackendKind::Prometheus if is_late(item, &newest) => {
                     // A sample that is far behind its series is outside the out-of-order window.
                     let is_far_behind = newest[&item.series].0 - item.time > 300_000;
                     let message = if is_far_behind {
@@ -258,6 +260,7 @@ impl BackendModel {
                 }
                 _ => None,
             };
+
             match fault {
                 Some(fault) => drop(refused.get_or_insert(fault)),
                 None => {
@@ -266,6 +269,7 @@ impl BackendModel {
                 }
             }
         }
+
         let written = stored.len();
         state.newest = newest;
         let now = Instant::now();
@@ -273,13 +277,14 @@ impl BackendModel {
             .arrived
             .extend(stored.iter().map(|number| (*number, now)));
         state.stored.extend(stored);
+
         let status = if self.kind == BackendKind::Thanos {
             409
         } else {
             400
         };
         match refused {
-            Some(words) => (status, words, Some(written)),
+            Some(message) => (status, message, Some(written)),
             None => (204, String::new(), Some(written)),
         }
     }
@@ -287,7 +292,7 @@ impl BackendModel {
     fn verdict(
         &self,
         items: &[TestItem],
-        (status, words, written): (u16, String, Option<usize>),
+        (status, message, written): (u16, String, Option<usize>),
     ) -> DeliveryVerdict {
         let status = StatusCode::from_u16(status).unwrap();
         let mut headers = HeaderMap::new();
@@ -303,21 +308,21 @@ impl BackendModel {
                     let name = "x-prometheus-remote-write-samples-written";
                     headers.insert(name, written.into());
                 }
-                let answer = WriteResponse {
+                let response = WriteResponse {
                     sent,
                     items: items.len() as u64,
                     status,
                     headers,
-                    body: words.into(),
+                    body: message.into(),
                     retries_429: true,
                 };
-                let ResponseClass::Known(verdict) = answer.classify() else {
+                let ResponseClass::Known(verdict) = response.classify() else {
                     panic!("remote write 2.0 is supported");
                 };
                 return verdict;
             }
         };
-        classify::http(signal, status, &headers, words.as_bytes())
+        classify::http(signal, status, &headers, message.as_bytes())
     }
 }
 
@@ -341,26 +346,29 @@ impl Destination for RuleBackend {
             state.requests += 1;
             let mut happens =
                 || model.failure_period > 0 && state.random.random_ratio(1, model.failure_period);
-            let (is_put_off, is_lost) = (happens(), happens());
-            let (after, message) = (None, "trouble".to_owned());
-            if is_put_off {
+            let is_busy = happens();
+            let is_lost = happens();
+            let after = None;
+            let message = "trouble".to_owned();
+            if is_busy {
                 return DeliveryVerdict::retry(RetryCause::Busy, after, message);
             }
-            let answer = model.ingest(&mut state, &items);
+            let response = model.ingest(&mut state, &items);
             if is_lost {
                 DeliveryVerdict::Unanswered { after, message }
             } else {
-                model.verdict(&items, answer)
+                model.verdict(&items, response)
             }
         })
     }
 }
 
 /// Requests of several clients, each with its own series, including invalid items.
-fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
+fn random_requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
     let mut number = 0;
     let mut requests = Vec::new();
-    let (clients, bad) = (random.random_range(1..6), random.random_range(0..8));
+    let clients = random.random_range(1..6);
+    let bad = random.random_range(0..8);
     for client in 0..clients {
         let first = client * 100;
         let is_bad = random.random_bool(0.4);
@@ -380,6 +388,7 @@ fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
             };
             own.push(series.map(item).collect::<Vec<_>>());
         }
+
         // The last request holds samples that are older than the first.
         if is_bad && kind.faults().contains(&ItemFault::Late) {
             let late = (first..first + bad).filter(|series| {
@@ -389,7 +398,8 @@ fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
             let late: Vec<TestItem> = late
                 .map(|series| {
                     number += 1;
-                    let (time, fault) = (1, ItemFault::Late);
+                    let time = 1;
+                    let fault = ItemFault::Late;
                     TestItem {
                         number,
                         series,
@@ -402,6 +412,7 @@ fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
         }
         requests.extend(own.into_iter().filter(|items| !items.is_empty()));
     }
+
     // Each client's requests stay in order.
     let mut order: Vec<u32> = requests.iter().map(|items| items[0].series / 100).collect();
     order.shuffle(random);
@@ -412,6 +423,7 @@ fn requests(kind: BackendKind, random: &mut StdRng) -> Vec<Vec<TestItem>> {
             .or_default()
             .push_back(items);
     }
+
     let next = |client: u32| {
         by_client
             .get_mut(&client)
@@ -465,29 +477,30 @@ struct GatewayRun {
 
 impl GatewayRun {
     fn begin(
-        folder: &std::path::Path,
+        directory: &std::path::Path,
         backend: &Arc<RuleBackend>,
         settings: DeliverySettings,
     ) -> Self {
-        Self::with(folder, backend.0.kind, backend.clone(), settings)
+        Self::with(directory, backend.0.kind, backend.clone(), settings)
     }
 
     fn with(
-        folder: &std::path::Path,
+        directory: &std::path::Path,
         kind: BackendKind,
         backend: Arc<dyn Destination>,
         settings: DeliverySettings,
     ) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::unstarted());
-        let wal = wal::Wal::open(wal::Options::new(folder)).unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory)).unwrap();
         clock::wait_for(&wal);
         services.open(wal);
         let ctx = ComponentContext::alone("a.b.c", services.clone());
         let name = ctx.id().clone();
-        let sender = QueueSender::of(kind.family(), name, ctx, settings, backend);
+        let sender = QueueSender::for_family(kind.family(), name, ctx, settings, backend);
         let sender = Arc::new(sender);
         let running = {
-            let (sender, stop) = (sender.clone(), CancellationToken::new());
+            let sender = sender.clone();
+            let stop = CancellationToken::new();
             tokio::spawn(async move { sender.run(stop).await })
         };
         Self {
@@ -511,8 +524,8 @@ impl GatewayRun {
             record,
         };
         let appends = staged.unwrap().appends.into_iter().map(append);
-        let log = self.services.wal();
-        log.commit(appends.collect()).await.unwrap();
+        let wal = self.services.wal();
+        wal.commit(appends.collect()).await.unwrap();
     }
 
     /// The queue's counters.
@@ -532,55 +545,61 @@ impl GatewayRun {
 
 /// Delivers random requests with this many crashes. Returns the queue's counters, the items that
 /// were dead-lettered as rejected, the stored items and all items.
-async fn run(
+async fn run_scenario(
     kind: BackendKind,
     seed: u64,
     failure_period: u32,
     crashes: u32,
 ) -> (wal::QueueStats, BTreeSet<u32>, BTreeSet<u32>, All) {
     let mut random = StdRng::seed_from_u64(seed);
-    let requests = requests(kind, &mut random);
+    let requests = random_requests(kind, &mut random);
     let backend = RuleBackend::new(kind, &requests, failure_period, Duration::from_millis(2));
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+
     let mut waiting = requests.iter();
     for _ in 0..crashes {
-        let life = GatewayRun::begin(folder.path(), &backend, settings());
+        let gateway = GatewayRun::begin(directory.path(), &backend, settings());
         let share = random.random_range(1..20);
         for items in waiting.by_ref().take(share) {
-            life.ingest(items).await;
+            gateway.ingest(items).await;
             if random.random_bool(0.3) {
                 tokio::time::sleep(Duration::from_millis(random.random_range(0..30))).await;
             }
         }
-        life.end().await;
+        gateway.end().await;
     }
-    let life = GatewayRun::begin(folder.path(), &backend, settings());
+
+    let gateway = GatewayRun::begin(directory.path(), &backend, settings());
     for items in waiting {
-        life.ingest(items).await;
+        gateway.ingest(items).await;
         // Varies which requests are merged.
         if random.random_bool(0.2) {
             tokio::time::sleep(Duration::from_millis(random.random_range(0..100))).await;
         }
     }
-    until("the queue is empty", || life.stats().items == 0).await;
-    let letters = DeadLetters::new(life.services.wal().clone());
-    let kept = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let letters = kept.iter().flat_map(|kept| &kept.letters);
+    until("the queue is empty", || gateway.stats().items == 0).await;
+
+    let letters = DeadLetters::new(gateway.services.wal().clone());
+    let destination = letters.list(&DeadLetterSelection::default()).await.unwrap();
+    let letters = destination.iter().flat_map(|listed| &listed.letters);
     let letters = letters.filter(|letter| !["unconfirmed", "replayed"].contains(&&*letter.reason));
     let dead = letters.flat_map(|letter| kind.numbers(&letter.plain().unwrap()));
-    let (dead, stats, all) = (dead.collect(), life.stats(), backend.1.clone());
-    life.end().await;
+    let dead = dead.collect();
+    let stats = gateway.stats();
+    let all = backend.1.clone();
+    gateway.end().await;
+
     let state = backend.0.state.lock().unwrap();
-    let most = 40 + 12 * all.len();
+    let requests_max = 40 + 12 * all.len();
     assert!(
-        state.requests <= most,
+        state.requests <= requests_max,
         "{kind:?} {seed}: {} requests",
         state.requests
     );
     (stats, dead, state.stored.clone(), all)
 }
 
-fn bad(all: &All, is_bad: impl Fn(ItemFault) -> bool) -> BTreeSet<u32> {
+fn items_with_fault(all: &All, is_bad: impl Fn(ItemFault) -> bool) -> BTreeSet<u32> {
     let items = all.values().filter(|item| is_bad(item.fault));
     items.map(|item| item.number).collect()
 }
@@ -590,10 +609,10 @@ fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
     clock::run(async {
         for seed in 0..12 {
             for kind in BackendKind::ALL {
-                let (stats, dead, stored, all) = run(kind, seed, 0, 0).await;
-                let good = bad(&all, |fault| fault == ItemFault::None);
+                let (stats, dead, stored, all) = run_scenario(kind, seed, 0, 0).await;
+                let good = items_with_fault(&all, |fault| fault == ItemFault::None);
                 assert_eq!(stored, good, "{kind:?} {seed}");
-                let refused = bad(&all, |fault| fault != ItemFault::None);
+                let refused = items_with_fault(&all, |fault| fault != ItemFault::None);
                 assert_eq!(dead, refused, "{kind:?} {seed}: {stats:?}");
                 let dropped: u64 = stats.dropped.values().sum();
                 let expected = (good.len() as u64, refused.len() as u64);
@@ -612,15 +631,17 @@ fn valid_items_survive_lost_responses_and_crashes() {
     clock::run(async {
         for seed in 100..106 {
             for kind in BackendKind::ALL {
-                let (stats, dead, stored, all) = run(kind, seed, 12, seed as u32 % 3).await;
-                let good = bad(&all, |fault| fault == ItemFault::None);
+                let (stats, dead, stored, all) =
+                    run_scenario(kind, seed, 12, seed as u32 % 3).await;
+                let good = items_with_fault(&all, |fault| fault == ItemFault::None);
                 assert!(
                     stored.is_superset(&good),
                     "{kind:?} {seed}: {:?}",
                     &good - &stored
                 );
+
                 // An out-of-order sample cannot be told from a duplicate.
-                let refused = bad(&all, |fault| {
+                let refused = items_with_fault(&all, |fault| {
                     matches!(fault, ItemFault::Own | ItemFault::Series)
                 });
                 // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
@@ -764,7 +785,8 @@ fn series_limit_hides_neither_late_nor_omitted_samples() {
         time,
         fault,
     };
-    let (valid, limited) = (ItemFault::None, ItemFault::Series);
+    let valid = ItemFault::None;
+    let limited = ItemFault::Series;
     let requests = [
         vec![
             item(1, 1, 1000, valid),
@@ -773,19 +795,19 @@ fn series_limit_hides_neither_late_nor_omitted_samples() {
         ],
         vec![item(4, 3, 3000, limited), item(5, 1, 1500, ItemFault::Late)],
     ];
+
     clock::run(async {
         let rules = RuleBackend::new(BackendKind::Mimir, &requests, 0, Duration::ZERO);
-        let (folder, backend) = (
-            tempfile::tempdir().unwrap(),
-            Arc::new(OmittingBackend(rules)),
-        );
-        let life = GatewayRun::with(folder.path(), BackendKind::Mimir, backend, settings());
+        let directory = tempfile::tempdir().unwrap();
+        let backend = Arc::new(OmittingBackend(rules));
+        let gateway = GatewayRun::with(directory.path(), BackendKind::Mimir, backend, settings());
         for items in &requests {
-            life.ingest(items).await;
-            until("the queue is empty", || life.stats().items == 0).await;
+            gateway.ingest(items).await;
+            until("the queue is empty", || gateway.stats().items == 0).await;
         }
-        let stats = life.stats();
-        life.end().await;
+
+        let stats = gateway.stats();
+        gateway.end().await;
         let dead = |reason| stats.dropped[&*format!("dead_lettered:{reason}")];
         let dead = ["series_limit", "unconfirmed", "out_of_order"].map(dead);
         assert_eq!((stats.delivered, dead), (1, [2, 1, 1]), "{stats:?}");
@@ -794,7 +816,7 @@ fn series_limit_hides_neither_late_nor_omitted_samples() {
 
 /// How long a backend with 30 ms latency takes to store the valid items of a backlog in which `bad`
 /// origins are always rejected.
-async fn backlog(kind: BackendKind, bad: u32) -> Duration {
+async fn time_backlog_delivery(kind: BackendKind, bad: u32) -> Duration {
     const REQUESTS: u32 = 130;
     const ITEMS: u32 = 200;
     let fault = *kind.faults().last().unwrap();
@@ -818,6 +840,7 @@ async fn backlog(kind: BackendKind, bad: u32) -> Duration {
     };
     let request = |request: u32| (0..ITEMS).map(|series| item(request, series)).collect();
     let requests: Vec<Vec<TestItem>> = (0..REQUESTS).map(request).collect();
+
     let backend = RuleBackend::new(kind, &requests, 0, Duration::from_millis(30));
     let mut settings = settings();
     settings.queue.as_mut().unwrap().merging = Some(MergeSettings {
@@ -825,16 +848,17 @@ async fn backlog(kind: BackendKind, bad: u32) -> Duration {
         items_max: u64::from(ITEMS),
         wait_milliseconds: 0,
     });
-    let folder = tempfile::tempdir().unwrap();
-    let life = GatewayRun::begin(folder.path(), &backend, settings);
-    let began = Instant::now();
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = GatewayRun::begin(directory.path(), &backend, settings);
+
+    let start = Instant::now();
     for items in &requests {
-        life.ingest(items).await;
+        gateway.ingest(items).await;
     }
     until("all valid items are stored", || backend.has_all()).await;
-    let took = began.elapsed();
-    life.end().await;
-    took
+    let elapsed = start.elapsed();
+    gateway.end().await;
+    elapsed
 }
 
 #[test]
@@ -846,7 +870,8 @@ fn one_percent_rejected_items_barely_slow_delivery() {
             BackendKind::Loki,
             BackendKind::Tempo,
         ] {
-            let (without, with) = (backlog(kind, 0).await, backlog(kind, 2).await);
+            let without = time_backlog_delivery(kind, 0).await;
+            let with = time_backlog_delivery(kind, 2).await;
             println!("{kind:?}: {with:?}, and {without:?} without");
             // It usually takes a tenth longer.
             assert!(
@@ -875,21 +900,25 @@ fn tenant_above_its_series_limit_does_not_lag() {
             (0..SERIES).map(item).collect::<Vec<_>>()
         };
         let scrapes: Vec<Vec<TestItem>> = (0..8).map(scrape).collect();
+
         let backend = RuleBackend::new(BackendKind::Mimir, &scrapes, 0, Duration::from_millis(30));
-        let folder = tempfile::tempdir().unwrap();
-        let life = GatewayRun::begin(folder.path(), &backend, settings());
-        let mut taken = Vec::new();
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = GatewayRun::begin(directory.path(), &backend, settings());
+
+        let mut ingested_at = Vec::new();
         for items in &scrapes {
-            taken.push(Instant::now());
-            life.ingest(items).await;
+            ingested_at.push(Instant::now());
+            gateway.ingest(items).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        until("the queue is empty", || life.stats().items == 0).await;
-        let stats = life.stats();
-        life.end().await;
+        until("the queue is empty", || gateway.stats().items == 0).await;
+        let stats = gateway.stats();
+        gateway.end().await;
+
         let state = backend.0.state.lock().unwrap();
-        let lag =
-            |(number, arrived): (&u32, &Instant)| *arrived - taken[(*number / SERIES) as usize];
+        let lag = |(number, arrived): (&u32, &Instant)| {
+            *arrived - ingested_at[(*number / SERIES) as usize]
+        };
         let lag = state.arrived.iter().map(lag).max().unwrap();
         assert!(lag < Duration::from_secs(5), "{lag:?}");
         assert_eq!(

@@ -4,9 +4,9 @@ use super::*;
 use crate::{batch::QueueKey, delivery::InputBacklog};
 
 #[test]
-fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
+fn idle_tenant_queue_is_removed_and_its_counts_remain() {
     clock::run(async {
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         clock::wait_for(rig.services.wal());
         rig.run();
@@ -40,7 +40,7 @@ fn idle_tenant_queue_is_removed_and_its_counts_are_kept() {
 #[test]
 fn suspended_queues_deliver_new_data_and_are_removed_when_idle() {
     clock::run(async {
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         clock::wait_for(rig.services.wal());
         rig.run();
@@ -69,10 +69,11 @@ fn suspended_queues_deliver_new_data_and_are_removed_when_idle() {
 #[test]
 fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
     clock::run(async {
-        let rig = DeliveryFixture::new(&ScriptedBackend::answering([]), settings());
+        let rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
         clock::wait_for(rig.services.wal());
         let mut backlog = InputBacklog::new(rig.ctx.clone());
         backlog.crowded_queues = 1;
+
         let work = |key: QueueKey, queue: wal::Queue, stop: CancellationToken| async move {
             let mut reader = queue.reader().unwrap();
             while let Some(entry) = stop.run_until_cancelled(reader.next()).await {
@@ -82,6 +83,7 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
             }
             Ok(())
         };
+
         let clients = async {
             for tenant in ["pending", "idle", "idle"] {
                 let context = BatchContext {
@@ -99,6 +101,7 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
                     .wal()
                     .queue(&journal, wal::QueueLimits::default())
                     .unwrap();
+
                 tokio::time::sleep(Duration::from_secs(20 * 60)).await;
                 let mut names: Vec<_> = rig
                     .services
@@ -118,6 +121,7 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
             }
             rig.stop.cancel();
         };
+
         tokio::join!(backlog.run(rig.stop.clone(), work), clients)
             .0
             .unwrap();

@@ -61,6 +61,7 @@ fn compressed_point(time_unix_nano: u64) -> wal::Record {
         scope_metrics,
         ..ResourceMetrics::default()
     }];
+
     let plain = Bytes::from(ExportMetricsServiceRequest { resource_metrics }.encode_to_vec());
     let frame = OtlpFrame {
         codec: Codec::Gzip,
@@ -85,6 +86,7 @@ fn backlog_of_compressed_samples_is_merged_in_order() {
         };
         let mut rig = DeliveryFixture::new(&Arc::default(), settings.clone());
         rig.sender = Arc::new(QueueSender::new(rig.ctx.clone(), settings, backend.clone()));
+
         let wal = rig.services.wal().clone();
         let queue = wal
             .queue(
@@ -98,12 +100,14 @@ fn backlog_of_compressed_samples_is_merged_in_order() {
             record: compressed_point(*time),
         });
         wal.commit(appends.collect::<Vec<_>>()).await.unwrap();
+
         clock::wait_for(&wal);
         rig.run();
         while queue.pending_records() > 0 {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         rig.end().await;
+
         let requests = backend.0.lock().unwrap();
         assert_eq!(requests.concat(), times);
         assert!(requests.len() <= 5, "{} requests", requests.len());

@@ -15,7 +15,7 @@ const NAME: &str = "otelcol.exporter.otlp.x/logs/a";
 const SECOND: &str = "second-queue/otelcol.exporter.otlp.x/logs/a";
 
 /// Sends each record as its own request.
-fn singly() -> BatchContext {
+fn unmerged_context() -> BatchContext {
     BatchContext {
         merging: Some(MergeSettings::NONE),
         ..BatchContext::default()
@@ -23,30 +23,35 @@ fn singly() -> BatchContext {
 }
 
 /// Queues records that were accepted `age` ago.
-async fn pile_up(log: &wal::Wal, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
-    let found = log.find_queue(queue);
-    let queue = found.unwrap_or_else(|| log.queue(queue, wal::QueueLimits::default()).unwrap());
+async fn pile_up(wal: &wal::Wal, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
+    let found = wal.find_queue(queue);
+    let queue = found.unwrap_or_else(|| wal.queue(queue, wal::QueueLimits::default()).unwrap());
     let append = |number| {
         let otlp = OtlpPayload::plain(Signal::Logs, 1, logs([number]));
-        let mut record = record::encode(otlp.frame(), 1, &RequestMetadata::default(), &singly());
+        let mut record = record::encode(
+            otlp.frame(),
+            1,
+            &RequestMetadata::default(),
+            &unmerged_context(),
+        );
         record.accepted_at = SystemTime::now() - age;
         wal::Append {
             queues: (&queue).into(),
             record,
         }
     };
-    log.commit(numbers.map(append).collect()).await.unwrap();
+    wal.commit(numbers.map(append).collect()).await.unwrap();
 }
 
 /// Waits on the test's clock until the condition holds.
-pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(super) async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1_000_000 {
-        if is_so() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("timed out waiting until {what}");
+    panic!("timed out waiting until {description}");
 }
 
 fn in_order(consumers: usize) -> DeliverySettings {
@@ -76,10 +81,8 @@ impl Consumer for FanOut {
 fn long_outage_loses_nothing_and_delays_no_other_destination() {
     clock::run(async {
         const RECORDS: u64 = 360;
-        let (away, near) = (
-            ScriptedBackend::answering([]),
-            ScriptedBackend::answering([]),
-        );
+        let away = ScriptedBackend::with_verdicts([]);
+        let near = ScriptedBackend::with_verdicts([]);
         away.down.store(true, Ordering::Relaxed);
         let mut options = wal::Options::new("");
         options.tail_bytes = 20_000;
@@ -88,10 +91,11 @@ fn long_outage_loses_nothing_and_delays_no_other_destination() {
         let ctx = ComponentContext::alone("otelcol.exporter.otlp.near", rig.services.clone());
         let other = Arc::new(QueueSender::new(ctx, settings(), near.clone()));
         let both = FanOut(rig.sender.clone(), other.clone());
-        let (running, stop) = (other.clone(), rig.stop.clone());
+        let running = other.clone();
+        let stop = rig.stop.clone();
         let running = tokio::spawn(async move { running.run(stop).await });
         rig.run();
-        let began = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         for number in 0..RECORDS {
             let context = BatchContext {
                 tenant: Tenant::new("a").unwrap(),
@@ -107,23 +111,26 @@ fn long_outage_loses_nothing_and_delays_no_other_destination() {
             .await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
-        let outage = began.elapsed();
+        let outage = start.elapsed();
         assert!(outage >= Duration::from_secs(3600));
         let attempts = away.attempts().len() as u64;
         assert!(
             (10..=outage.as_secs() / 15 + 10).contains(&attempts),
             "one attempt per backoff: {attempts} in {outage:?}"
         );
-        let log = rig.services.wal().stats();
-        assert!(log.tail_bytes <= 20_000, "memory is flat: {log:?}");
+        let wal_stats = rig.services.wal().stats();
+        assert!(
+            wal_stats.tail_bytes <= 20_000,
+            "memory is flat: {wal_stats:?}"
+        );
         assert_eq!(rig.stats("a").items, RECORDS);
 
         away.down.store(false, Ordering::Relaxed);
         let stats = rig.drained("a").await;
         assert_eq!((stats.delivered, stats.dropped.len()), (RECORDS, 0));
-        let taken = away.taken();
-        assert!(taken.is_sorted(), "out of order: {taken:?}");
-        assert_eq!(taken, (0..RECORDS).collect::<Vec<_>>());
+        let stored = away.taken();
+        assert!(stored.is_sorted(), "out of order: {stored:?}");
+        assert_eq!(stored, (0..RECORDS).collect::<Vec<_>>());
         rig.stop.cancel();
         running.await.unwrap().unwrap();
         rig.end().await;
@@ -134,24 +141,24 @@ fn long_outage_loses_nothing_and_delays_no_other_destination() {
 fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     clock::run(async {
         const BACKLOG: u64 = 3000;
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         backend.down.store(true, Ordering::Relaxed);
         let mut rig = DeliveryFixture::new(&backend, settings());
         clock::wait_for(rig.services.wal());
-        let log = rig.services.wal().clone();
-        pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
+        let wal = rig.services.wal().clone();
+        pile_up(&wal, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
         rig.run();
         until("it is tried", || !backend.attempts().is_empty()).await;
         assert!(
-            log.find_queue(SECOND).is_none(),
+            wal.find_queue(SECOND).is_none(),
             "no second queue during the outage"
         );
         backend.down.store(false, Ordering::Relaxed);
         until("the second queue exists", || {
-            log.find_queue(SECOND).is_some()
+            wal.find_queue(SECOND).is_some()
         })
         .await;
-        rig.submit_with(singly(), "a", logs([BACKLOG]), 1)
+        rig.submit_with(unmerged_context(), "a", logs([BACKLOG]), 1)
             .await
             .unwrap();
         until("the fresh one arrived", || {
@@ -162,9 +169,9 @@ fn new_data_passes_a_backlog_and_both_survive_a_restart() {
         assert!(before < BACKLOG / 2, "{before} went before it");
 
         // Restart while the backlog is being sent.
-        drop(log);
-        let folder = rig.end().await;
-        let mut rig = DeliveryFixture::in_folder(folder, &backend, settings());
+        drop(wal);
+        let directory = rig.end().await;
+        let mut rig = DeliveryFixture::in_folder(directory, &backend, settings());
         clock::wait_for(rig.services.wal());
         let left = rig.stats("a");
         assert!(left.items > BACKLOG / 4, "{left:?}");
@@ -174,25 +181,25 @@ fn new_data_passes_a_backlog_and_both_survive_a_restart() {
             (stats.accepted, stats.delivered),
             (BACKLOG + 1, BACKLOG + 1)
         );
-        let mut taken = backend.taken();
-        let sent = taken.len() as u64;
-        taken.sort_unstable();
-        taken.dedup();
-        assert_eq!(taken, (0..=BACKLOG).collect::<Vec<_>>());
+        let mut stored = backend.taken();
+        let sent = stored.len() as u64;
+        stored.sort_unstable();
+        stored.dedup();
+        assert_eq!(stored, (0..=BACKLOG).collect::<Vec<_>>());
         assert!(
             sent <= BACKLOG + 1 + 8,
             "{sent}: only requests in flight may be duplicated"
         );
 
         // The first queue is empty now, so it takes the new data during the next backlog.
-        let log = rig.services.wal().clone();
-        pile_up(&log, SECOND, 5000..6100, Duration::from_secs(300)).await;
+        let wal = rig.services.wal().clone();
+        pile_up(&wal, SECOND, 5000..6100, Duration::from_secs(300)).await;
         rig.drained("a").await;
         rig.submit("a", logs([9000]), 1).await.unwrap();
         rig.drained("a").await;
-        let first = log.find_queue(NAME).unwrap().stats().unwrap();
+        let first = wal.find_queue(NAME).unwrap().stats().unwrap();
         assert!(first.accepted > BACKLOG, "{first:?}");
-        drop(log);
+        drop(wal);
         rig.end().await;
     });
 }
@@ -203,7 +210,7 @@ async fn manual_pause_survives_a_restart() {
     let destination = "otelcol.exporter.otlp.x";
     let mut settings = settings();
     settings.retry.max_elapsed = Some(HOUR / 2);
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut rig = DeliveryFixture::new(&backend, settings.clone());
     rig.services.keep_in(rig.folder.path().to_owned());
@@ -211,7 +218,7 @@ async fn manual_pause_survives_a_restart() {
     rig.run();
     until("it is tried", || !backend.attempts().is_empty()).await;
     let ledger = rig.services.ledger().clone();
-    ledger.halt(destination).unwrap();
+    ledger.pause(destination).unwrap();
     rig.submit("a", logs([2]), 1).await.unwrap();
     tokio::time::sleep(HOUR).await;
     assert_eq!(backend.attempts().len(), 1);
@@ -221,7 +228,7 @@ async fn manual_pause_survives_a_restart() {
     // The paused hour does not count towards `max_elapsed_time`.
     ledger.resume(destination).unwrap();
     until("it is tried again", || backend.attempts().len() > 2).await;
-    ledger.halt(destination).unwrap();
+    ledger.pause(destination).unwrap();
     backend.down.store(false, Ordering::Relaxed);
     drop(ledger);
     let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
@@ -236,9 +243,9 @@ async fn manual_pause_survives_a_restart() {
     rig.services.ledger().resume(destination).unwrap();
     assert_eq!(rig.drained("a").await.delivered, 2);
     assert_eq!(rig.drained("b").await.delivered, 1);
-    let mut taken = backend.taken();
-    taken.sort_unstable();
-    assert_eq!(taken, [1, 2, 3]);
+    let mut stored = backend.taken();
+    stored.sort_unstable();
+    assert_eq!(stored, [1, 2, 3]);
     rig.end().await;
 }
 
@@ -247,18 +254,18 @@ async fn new_data_waits_when_order_is_required() {
     let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
     // Either the configuration requires order, or Loki would reject the backlog as too far behind.
     for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         let mut rig = DeliveryFixture::new(&backend, settings);
         pile_up(rig.services.wal(), NAME, 0..1100, age).await;
         rig.run();
         until("it flows", || backend.taken().len() > 20).await;
-        rig.submit_with(singly(), "a", logs([9999]), 1)
+        rig.submit_with(unmerged_context(), "a", logs([9999]), 1)
             .await
             .unwrap();
         rig.drained("a").await;
-        let taken = backend.taken();
-        let last = taken.iter().position(|number| *number == 9999).unwrap();
-        assert!(last + 4 >= taken.len(), "{last} of {}", taken.len());
+        let stored = backend.taken();
+        let last = stored.iter().position(|number| *number == 9999).unwrap();
+        assert!(last + 4 >= stored.len(), "{last} of {}", stored.len());
         assert!(rig.services.wal().find_queue(SECOND).is_none());
         rig.end().await;
     }
@@ -266,23 +273,23 @@ async fn new_data_waits_when_order_is_required() {
 
 #[tokio::test(start_paused = true)]
 async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     let mut rig = DeliveryFixture::new(&backend, settings());
-    let log = rig.services.wal().clone();
-    pile_up(&log, NAME, 0..100, Duration::from_secs(50 * 60)).await;
-    pile_up(&log, SECOND, 100..110, Duration::ZERO).await;
+    let wal = rig.services.wal().clone();
+    pile_up(&wal, NAME, 0..100, Duration::from_secs(50 * 60)).await;
+    pile_up(&wal, SECOND, 100..110, Duration::ZERO).await;
     rig.run();
     rig.drained("a").await;
-    let taken = backend.taken();
-    let fresh = taken.iter().position(|number| *number >= 100).unwrap();
-    assert!(fresh >= 100, "{taken:?}");
-    drop(log);
+    let stored = backend.taken();
+    let fresh = stored.iter().position(|number| *number >= 100).unwrap();
+    assert!(fresh >= 100, "{stored:?}");
+    drop(wal);
     rig.end().await;
 }
 
 #[tokio::test]
 async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut settings = settings();
     settings.queue.as_mut().unwrap().budget = QueueBudget {
@@ -304,8 +311,8 @@ async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
     assert!(stats.bytes <= 20_000 && stats.items > 50, "{stats:?}");
     assert!(stats.dropped["budget_bytes"] > 100, "{stats:?}");
 
-    let folder = rig.end().await;
-    let mut rig = DeliveryFixture::in_folder(folder, &backend, settings);
+    let directory = rig.end().await;
+    let mut rig = DeliveryFixture::in_folder(directory, &backend, settings);
     let after = rig.stats("a");
     assert_eq!((after.items, &after.dropped), (stats.items, &stats.dropped));
     backend.down.store(false, Ordering::Relaxed);
@@ -325,7 +332,7 @@ async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
 async fn full_budget_applies_backpressure_by_default() {
     let age = Duration::from_secs(60);
     for (bytes, age) in [(Some(2000), None), (None, Some(age))] {
-        let backend = ScriptedBackend::answering([]);
+        let backend = ScriptedBackend::with_verdicts([]);
         let mut settings = settings();
         settings.queue.as_mut().unwrap().budget = QueueBudget {
             bytes,
@@ -353,11 +360,11 @@ async fn full_budget_applies_backpressure_by_default() {
 #[tokio::test]
 async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     const RECORDS: u64 = 40;
-    let backend = ScriptedBackend::answering([]);
+    let backend = ScriptedBackend::with_verdicts([]);
     backend.stalls_from.store(21, Ordering::Relaxed);
     let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..RECORDS {
-        rig.submit_with(singly(), "a", logs([number]), 1)
+        rig.submit_with(unmerged_context(), "a", logs([number]), 1)
             .await
             .unwrap();
     }
@@ -369,8 +376,8 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     for _ in 0..300 {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let [inspected, killed] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        copy(rig.folder.path(), killed.path());
-        copy(killed.path(), inspected.path());
+        copy_wal_files(rig.folder.path(), killed.path());
+        copy_wal_files(killed.path(), inspected.path());
         let wal = wal::Wal::open(wal::Options::new(inspected.path())).unwrap();
         let delivered: u64 = wal.queues().iter().map(|queue| queue.delivered).sum();
         wal.close();
@@ -380,22 +387,23 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
         }
     }
     let killed = persisted.expect("the progress is never persisted");
-    let (taken, attempts) = (backend.taken(), backend.attempts());
+    let stored = backend.taken();
+    let attempts = backend.attempts();
 
-    let heir = ScriptedBackend::answering([]);
+    let heir = ScriptedBackend::with_verdicts([]);
     let mut after = DeliveryFixture::in_folder(killed, &heir, settings());
     after.run();
     let stats = after.drained("a").await;
     assert_eq!((stats.accepted, stats.delivered), (RECORDS, RECORDS));
     let again = heir.taken();
-    let twice: Vec<_> = again.iter().filter(|n| taken.contains(n)).collect();
+    let twice: Vec<_> = again.iter().filter(|n| stored.contains(n)).collect();
     assert!(twice.len() <= 4, "{twice:?}");
-    let mut all = [taken.clone(), again].concat();
+    let mut all = [stored.clone(), again].concat();
     all.sort_unstable();
     all.dedup();
     assert_eq!(all, (0..RECORDS).collect::<Vec<_>>(), "nothing is lost");
     for request in heir.requests.lock().unwrap().iter() {
-        let number = numbers(request)[0];
+        let number = request_numbers(request)[0];
         let was_sent = attempts.iter().any(|(_, sent)| sent.contains(&number));
         assert!(request.again || !was_sent, "{number}");
     }
@@ -410,13 +418,14 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
 }
 
 /// Copies the files of an idle WAL, as a kill would leave them.
-fn copy(from: &std::path::Path, to: &std::path::Path) {
+fn copy_wal_files(from: &std::path::Path, to: &std::path::Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let target = to.join(entry.file_name());
         if path.is_dir() {
             std::fs::create_dir_all(&target).unwrap();
-            copy(&path, &target);
+            copy_wal_files(&path, &target);
         } else if entry.file_name() != "LOCK" {
             std::fs::copy(&path, &target).unwrap();
         }
@@ -427,7 +436,7 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 async fn request_that_keeps_failing_is_split() {
     // Like a rate limit's burst or a timeout, the error does not mention the size.
     let backend = Arc::new(ScriptedBackend {
-        later_above: 300,
+        busy_above: 300,
         ..ScriptedBackend::default()
     });
     let mut rig = DeliveryFixture::new(&backend, settings());
@@ -458,13 +467,13 @@ async fn request_that_keeps_failing_is_split() {
 #[tokio::test(start_paused = true)]
 async fn zero_retry_after_still_backs_off() {
     let now = || DeliveryVerdict::retry(RetryCause::Busy, Some(Duration::ZERO), "at once");
-    let backend = ScriptedBackend::answering(std::iter::repeat_with(now).take(10));
+    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(now).take(10));
     let mut rig = DeliveryFixture::new(&backend, settings());
     rig.submit("a", logs([1]), 1).await.unwrap();
-    let began = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     rig.run();
     rig.drained("a").await;
-    assert!(began.elapsed() > Duration::from_secs(60));
+    assert!(start.elapsed() > Duration::from_secs(60));
     rig.end().await;
 }
 
@@ -480,10 +489,11 @@ fn failing_item_is_parked_and_the_others_delivered() {
             clock::wait_for(rig.services.wal());
             rig.submit("a", logs(0..4), 4).await.unwrap();
             for number in 4..400 {
-                rig.submit_with(singly(), "a", logs([number]), 1)
+                rig.submit_with(unmerged_context(), "a", logs([number]), 1)
                     .await
                     .unwrap();
             }
+
             rig.run();
             tokio::time::sleep(Duration::from_secs(120)).await;
             let stats = rig.stats("a");
@@ -493,10 +503,11 @@ fn failing_item_is_parked_and_the_others_delivered() {
                 (400, 400 - bad, bad),
                 "{stats:?}"
             );
-            let mut taken = backend.taken();
-            taken.sort_unstable();
+
+            let mut stored = backend.taken();
+            stored.sort_unstable();
             let good = (0..400).filter(|number| !breaks.contains(number));
-            assert_eq!(taken, good.collect::<Vec<_>>());
+            assert_eq!(stored, good.collect::<Vec<_>>());
             rig.end().await;
         }
     });
@@ -508,10 +519,10 @@ async fn backend_that_fails_everything_loses_nothing() {
         after: None,
         message: "HTTP status 500".into(),
     };
-    let backend = ScriptedBackend::answering(std::iter::repeat_with(failed).take(40));
+    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(failed).take(40));
     let mut rig = DeliveryFixture::new(&backend, settings());
     for number in 0..30 {
-        rig.submit_with(singly(), "a", logs([number]), 1)
+        rig.submit_with(unmerged_context(), "a", logs([number]), 1)
             .await
             .unwrap();
     }
@@ -525,11 +536,11 @@ async fn backend_that_fails_everything_loses_nothing() {
 #[tokio::test(start_paused = true)]
 async fn duplicate_after_a_lost_response_is_kept_as_replayed() {
     // The classification that a metrics backend's message would get.
-    let stale = |words: &str| {
+    let stale = |message: &str| {
         DeliveryVerdict::Refused(Rejection {
             reason: "invalid",
-            message: words.into(),
-            fault: if words.contains("order") {
+            message: message.into(),
+            cause: if message.contains("order") {
                 RejectionCause::Stale
             } else {
                 RejectionCause::Item
@@ -537,24 +548,25 @@ async fn duplicate_after_a_lost_response_is_kept_as_replayed() {
             ..Rejection::default()
         })
     };
-    let silence = || DeliveryVerdict::Unanswered {
+    let no_response = || DeliveryVerdict::Unanswered {
         after: None,
         message: "no answer".into(),
     };
-    for (words, outcome) in [
+
+    for (message, outcome) in [
         ("out of order sample", "dead_lettered:replayed"),
         ("label name too long", "dead_lettered:invalid"),
     ] {
         let backend = Arc::new(ScriptedBackend {
-            answers: Mutex::new([silence()].into()),
-            to_repetitions: Some(stale(words)),
+            verdicts: Mutex::new([no_response()].into()),
+            duplicate_verdict: Some(stale(message)),
             ..ScriptedBackend::default()
         });
         let mut rig = DeliveryFixture::new(&backend, settings());
         rig.submit("a", logs([1]), 1).await.unwrap();
         rig.run();
         let stats = rig.drained("a").await;
-        assert_eq!(stats.dropped.get(outcome), Some(&1), "{words}: {stats:?}");
+        assert_eq!(stats.dropped.get(outcome), Some(&1), "{message}: {stats:?}");
         rig.end().await;
     }
 }

@@ -311,7 +311,7 @@ impl Drop for Simulation {
     }
 }
 
-fn seeds(default: Range<u64>) -> Range<u64> {
+fn configured_seeds(default: Range<u64>) -> Range<u64> {
     let Ok(text) = std::env::var("CORTEN_SIMULATION_SEEDS") else {
         return default;
     };
@@ -352,7 +352,7 @@ fn seed_replays_the_same_history() {
 
 /// Runs the selected seeds in parallel, each on its own paused clock.
 fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
-    let seeds = Mutex::new(seeds(default));
+    let seeds = Mutex::new(configured_seeds(default));
     let failures = Mutex::new(Vec::new());
     let next_seed = || seeds.lock().unwrap().next();
     let work = || {

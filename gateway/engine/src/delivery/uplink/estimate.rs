@@ -45,7 +45,8 @@ impl LinkEstimate {
             _ => latency,
         };
         self.baseline = Some(baseline);
-        let (seconds, target) = (latency.as_secs_f64(), baseline.as_secs_f64() + QUEUE_DELAY);
+        let seconds = latency.as_secs_f64();
+        let target = baseline.as_secs_f64() + QUEUE_DELAY;
         let window = delivered as f64 * target / seconds.max(1e-6);
         self.capacity = self.capacity.max(window);
         if window > self.window {

@@ -174,7 +174,8 @@ impl LinkTurn<'_> {
 
     /// Records that the receiver processed the request.
     pub(super) fn completed(self, plain_bytes: u64) {
-        let (mut state, now) = (self.scheduler.lock(), Instant::now());
+        let mut state = self.scheduler.lock();
+        let now = Instant::now();
         state.delivered_bytes += self.bytes;
         let delivered = state.delivered_bytes - self.delivered_before;
         state.estimate.record_sizes(plain_bytes, self.bytes);
@@ -216,7 +217,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_are_paced_by_priority_without_starvation() {
-        let (scheduler, start) = (&LinkScheduler::new(NonZeroU64::new(1000)), Instant::now());
+        let scheduler = &LinkScheduler::new(NonZeroU64::new(1000));
+        let start = Instant::now();
         let requests = [1, 1, 1, 0, 0, 0, 0, 0, 0, 0].map(|rank| async move {
             drop(scheduler.wait_for_turn(rank, 1000).await);
             start.elapsed().as_secs()
@@ -227,7 +229,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_window_blocks_and_a_cancelled_request_does_not() {
         let scheduler = LinkScheduler::new(None);
-        let (first, _second) = (scheduler.start(1 << 20), scheduler.start(1 << 20));
+        let first = scheduler.start(1 << 20);
+        let _second = scheduler.start(1 << 20);
         assert!(scheduler.wait_for_turn(0, 1).now_or_never().is_none());
         drop(first);
         assert!(scheduler.wait_for_turn(1, 1).now_or_never().is_some());

@@ -8,7 +8,7 @@ use crate::batch::RequestMetadata;
 
 const CORTEN: Option<ReceiverFeatures> = Some(ReceiverFeatures { zstd: true });
 
-fn uplink(negotiate: bool, codec: Codec) -> Uplink {
+fn test_uplink(negotiate: bool, codec: Codec) -> Uplink {
     let settings = UplinkSettings {
         negotiate,
         ..UplinkSettings::default()
@@ -16,7 +16,7 @@ fn uplink(negotiate: bool, codec: Codec) -> Uplink {
     Uplink::new(settings, codec, Duration::from_secs(5))
 }
 
-fn request(signal: Signal, tenant: &str) -> ExportRequest {
+fn export_request(signal: Signal, tenant: &str) -> ExportRequest {
     ExportRequest {
         signal,
         frame: OtlpFrame {
@@ -35,12 +35,12 @@ fn request(signal: Signal, tenant: &str) -> ExportRequest {
 }
 
 /// Sends a request that gets this response, and returns its codec and verdict.
-async fn exchange(
+async fn exchange_request(
     uplink: &Uplink,
     verdict: DeliveryVerdict,
     features: Option<ReceiverFeatures>,
 ) -> (Codec, DeliveryVerdict) {
-    let mut request = request(Signal::Logs, "a");
+    let mut request = export_request(Signal::Logs, "a");
     let encoding = uplink.prepare(&mut request, &mut HeaderMap::new()).await;
     let response = pin!(async { UplinkResponse { verdict, features } });
     (
@@ -57,9 +57,9 @@ async fn zstd_replaces_only_gzip_to_a_corten() {
         (false, Codec::Gzip, CORTEN, Codec::Identity),
         (true, Codec::Identity, CORTEN, Codec::Identity),
     ] {
-        let uplink = uplink(negotiate, codec);
-        exchange(&uplink, DeliveryVerdict::Delivered, features).await;
-        let (sent, _) = exchange(&uplink, DeliveryVerdict::Delivered, features).await;
+        let uplink = test_uplink(negotiate, codec);
+        exchange_request(&uplink, DeliveryVerdict::Delivered, features).await;
+        let (sent, _) = exchange_request(&uplink, DeliveryVerdict::Delivered, features).await;
         assert_eq!(sent, expected);
         assert_eq!(uplink.may_be_corten(), negotiate && features.is_some());
     }
@@ -67,20 +67,20 @@ async fn zstd_replaces_only_gzip_to_a_corten() {
 
 #[tokio::test]
 async fn rejection_of_negotiated_zstd_is_retried_with_gzip() {
-    let uplink = uplink(true, Codec::Gzip);
+    let uplink = test_uplink(true, Codec::Gzip);
     let rejection = || DeliveryVerdict::refused("invalid", "400");
-    exchange(&uplink, DeliveryVerdict::Delivered, CORTEN).await;
+    exchange_request(&uplink, DeliveryVerdict::Delivered, CORTEN).await;
     assert_eq!(
-        exchange(&uplink, rejection(), CORTEN).await,
+        exchange_request(&uplink, rejection(), CORTEN).await,
         (Codec::Zstd, rejection())
     );
-    let (_, verdict) = exchange(&uplink, rejection(), None).await;
+    let (_, verdict) = exchange_request(&uplink, rejection(), None).await;
     assert!(
         matches!(verdict, DeliveryVerdict::Retry { .. }),
         "{verdict:?}"
     );
     assert_eq!(
-        exchange(&uplink, rejection(), None).await,
+        exchange_request(&uplink, rejection(), None).await,
         (Codec::Gzip, rejection())
     );
 }
@@ -93,8 +93,8 @@ async fn timeout_counts_from_the_last_progress_only_for_a_corten() {
         (CORTEN, 999, 120),
         (None, 20, 5),
     ] {
-        let uplink = uplink(true, Codec::Gzip);
-        exchange(&uplink, DeliveryVerdict::Delivered, features).await;
+        let uplink = test_uplink(true, Codec::Gzip);
+        exchange_request(&uplink, DeliveryVerdict::Delivered, features).await;
         let start = Instant::now();
         let upload = pin!(async {
             for _ in 0..progress_seconds {
@@ -106,7 +106,7 @@ async fn timeout_counts_from_the_last_progress_only_for_a_corten() {
         assert_eq!(
             uplink
                 .send(
-                    &request(Signal::Logs, "a"),
+                    &export_request(Signal::Logs, "a"),
                     UplinkEncoding::Configured,
                     upload
                 )
@@ -128,7 +128,9 @@ async fn permits_follow_the_bandwidth_limit_and_priority_tenants() {
         let uplink = &Uplink::new(settings, Codec::Snappy, Duration::from_secs(1));
         let start = Instant::now();
         let requests = ["a", "a", "alerts"].map(|tenant| async move {
-            let permit = uplink.acquire(&request(Signal::Logs, tenant), 2000).await;
+            let permit = uplink
+                .acquire(&export_request(Signal::Logs, tenant), 2000)
+                .await;
             permit.finish(&DeliveryVerdict::Delivered);
             start.elapsed().as_secs()
         });
@@ -138,7 +140,7 @@ async fn permits_follow_the_bandwidth_limit_and_priority_tenants() {
 
 #[tokio::test(start_paused = true)]
 async fn fast_link_gets_columnar_bodies_up_to_a_rate() {
-    let uplink = uplink(true, Codec::Gzip);
+    let uplink = test_uplink(true, Codec::Gzip);
     uplink.scheduler.start(1 << 20).completed(8 << 20);
     let columnar_bodies = || {
         (0..100)
@@ -152,7 +154,7 @@ async fn fast_link_gets_columnar_bodies_up_to_a_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn medium_link_gets_columnar_bodies_while_the_cpu_keeps_up() {
-    let uplink = uplink(true, Codec::Gzip);
+    let uplink = test_uplink(true, Codec::Gzip);
     let turn = uplink.scheduler.start(1 << 20);
     sleep(Duration::from_secs(1)).await;
     turn.completed(8 << 20);
@@ -162,7 +164,7 @@ async fn medium_link_gets_columnar_bodies_while_the_cpu_keeps_up() {
 
 #[test]
 fn priority_tenants_precede_signals() {
-    let mut uplink = uplink(true, Codec::Gzip);
+    let mut uplink = test_uplink(true, Codec::Gzip);
     uplink.settings.priority_tenants = vec![Tenant::new("alerts").unwrap()];
     let order = [
         (Signal::Logs, "alerts"),

@@ -35,7 +35,8 @@ impl GraphBuilder<'_> {
     pub(super) fn argument(&mut self, node: PlannedNode, module_scope: &ModuleScope<'_>) {
         let scope = self.scope(&node);
         let library = &self.settings.library;
-        let argument = decode::<ArgumentBlock>(&node, &scope, library, &mut self.diagnostics);
+        let argument =
+            decode_builtin_block::<ArgumentBlock>(&node, &scope, library, &mut self.diagnostics);
 
         let value = match (&module_scope.values, argument) {
             (Some(values), argument) => match (values.get(node.label()), argument) {
@@ -88,7 +89,8 @@ impl PlannedNode {
         library: &Library,
         diagnostics: &mut Diagnostics,
     ) -> Option<Value> {
-        decode::<ExportBlock>(self, scope, library, diagnostics).map(|export| export.value)
+        decode_builtin_block::<ExportBlock>(self, scope, library, diagnostics)
+            .map(|export| export.value)
     }
 
     /// Re-evaluates an argument: the instance's attribute in the instance's scope, or the default.
@@ -115,13 +117,13 @@ impl PlannedNode {
             }
         }
 
-        let argument = decode::<ArgumentBlock>(self, inside, library, diagnostics)?;
+        let argument = decode_builtin_block::<ArgumentBlock>(self, inside, library, diagnostics)?;
         Some(argument.default.unwrap_or_default())
     }
 }
 
 /// Decodes a block that is part of the language and not in the registry.
-fn decode<T: syntax::Arguments>(
+fn decode_builtin_block<T: syntax::Arguments>(
     node: &PlannedNode,
     scope: &dyn Scope,
     library: &Library,

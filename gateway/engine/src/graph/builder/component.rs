@@ -31,7 +31,9 @@ impl GraphBuilder<'_> {
         };
 
         let existing = environment.running.get(&node.id);
-        if let Some(existing) = existing.filter(|existing| existing.would_be(&node, &*arguments)) {
+        if let Some(existing) =
+            existing.filter(|existing| existing.is_equivalent_to(&node, &*arguments))
+        {
             let exports = existing.exports.clone();
             self.exports.insert(node.id.clone(), exports);
             return self.prepared.push(PreparedNode::Kept(node, None));
@@ -48,20 +50,20 @@ impl GraphBuilder<'_> {
         }
 
         if let Some(mut ready) = self.ready.remove(&node.id)
-            && ready.would_be(&node, &*arguments)
+            && ready.is_equivalent_to(&node, &*arguments)
         {
             self.exports.insert(node.id.clone(), ready.exports.clone());
             ready.planned = node;
             return self.prepared.push(PreparedNode::New(ready));
         }
 
-        let slot = existing.and_then(|existing| ComponentSlot::of(existing, &node));
+        let slot = existing.and_then(|existing| ComponentSlot::reuse_from(existing, &node));
         let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
         let RuntimeEnvironment { publisher, .. } = environment;
         let ctx = slot.ctx(&node, environment.services, publisher);
         let instance_id = ctx.publisher.instance();
         // Never replace a working instance with a placeholder.
-        let may_wait = definition.is_patient && existing.is_none_or(GraphNode::is_late);
+        let may_wait = definition.is_deferrable && existing.is_none_or(GraphNode::is_late);
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             Err(_) if environment.may_lack(definition.name, &node, &files) => {

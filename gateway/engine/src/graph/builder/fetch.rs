@@ -64,7 +64,7 @@ impl GraphBuilder<'_> {
         }
 
         let existing = environment.running.get(&node.id);
-        let slot = existing.and_then(|existing| ComponentSlot::of(existing, &node));
+        let slot = existing.and_then(|existing| ComponentSlot::reuse_from(existing, &node));
         let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
         let ctx = slot.ctx(&node, environment.services, environment.publisher);
         self.pending_fetches.push(PendingFetch {

@@ -10,7 +10,9 @@ use syntax::{
 
 use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
-    module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, Names, ScopeKind, blocks, join},
+    module::{
+        CustomComponentCatalogue, LocatedBlock, ModuleScope, Names, ScopeKind, collect_blocks, join,
+    },
     plan::{PlannedNode, split_template},
 };
 
@@ -85,7 +87,7 @@ impl GraphBuilder<'_> {
         let body = template.body.clone();
         let template = ForeachTemplate {
             node: &node,
-            blocks: blocks(&node.source, body, &mut self.diagnostics),
+            blocks: collect_blocks(&node.source, body, &mut self.diagnostics),
             names,
             catalogue,
             outer: module_scope,
@@ -164,7 +166,7 @@ fn identify_items(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Va
         let field = item.as_object().filter(|_| !arguments.id.is_empty());
         let field = field.and_then(|object| object.get(&arguments.id).cloned());
         let identity = field.unwrap_or_else(|| item.clone());
-        let key = fingerprint(&identity, arguments.hash_string_id, library);
+        let key = item_fingerprint(&identity, arguments.hash_string_id, library);
         let count = occurrences.entry(key.clone()).or_default();
         *count += 1;
         (format!("foreach_{key}_{count}").into(), item.clone())
@@ -173,7 +175,7 @@ fn identify_items(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Va
 }
 
 /// An item's identifier as part of a component ID: letters, digits and underscores.
-fn fingerprint(value: &Value, hash_strings: bool, library: &Library) -> String {
+fn item_fingerprint(value: &Value, hash_strings: bool, library: &Library) -> String {
     match value {
         Value::String(text) if hash_strings => sha256_hex(text),
         Value::String(text) => sanitize_id(text),
@@ -223,7 +225,8 @@ mod tests {
         };
         let library = standard_library();
         let named = |name: &str| Value::object([("name", Value::from(name))]);
-        let all = "b5d4045c3f466fa91fe2cc6abe79232a1a57cdf104f7a26e716e0a1e2789df78";
+        let abc_hash = "b5d4045c3f466fa91fe2cc6abe79232a1a57cdf104f7a26e716e0a1e2789df78";
+
         for (arguments, expected) in [
             (
                 arguments(vec!["a.b/c".into(), "a".into(), "a".into()], "", false),
@@ -248,17 +251,18 @@ mod tests {
             ),
             (
                 arguments(vec!["ABC".into()], "", true),
-                vec![&format!("foreach_{all}_1")],
+                vec![&format!("foreach_{abc_hash}_1")],
             ),
         ] {
-            let found = identify_items(&arguments, &library);
-            let found: Vec<&str> = found.iter().map(|(id, _)| &**id).collect();
-            assert_eq!(found, expected);
+            let items = identify_items(&arguments, &library);
+            let items: Vec<&str> = items.iter().map(|(id, _)| &**id).collect();
+            assert_eq!(items, expected);
         }
+
         let whole = arguments(vec![named("x"), named("y")], "other", false);
-        let found = identify_items(&whole, &library);
-        assert_eq!(found[0].0.len(), "foreach__1".len() + 64);
-        assert_ne!(found[0].0, found[1].0);
+        let items = identify_items(&whole, &library);
+        assert_eq!(items[0].0.len(), "foreach__1".len() + 64);
+        assert_ne!(items[0].0, items[1].0);
     }
 
     #[test]
@@ -273,6 +277,7 @@ mod tests {
             Value::Null,
         ];
         let fields = [("b", "x".into()), ("a", Value::array(list)), ("c", inner)];
+
         for (value, expected) in [
             (
                 Value::object([("a", Value::from(1_i64))]),
@@ -291,10 +296,15 @@ mod tests {
                 "a9dc16a7a3875d174c1af4f923f261cafc124357f2322493a59ee0d14fcd10db",
             ),
         ] {
-            assert_eq!(fingerprint(&value, false, &library), expected, "{value}");
+            assert_eq!(
+                item_fingerprint(&value, false, &library),
+                expected,
+                "{value}"
+            );
         }
+
         let secret = |text: &str| Value::array([Value::Secret(syntax::Secret::new(text))]);
-        let hidden = ["a", "b"].map(|text| fingerprint(&secret(text), false, &library));
+        let hidden = ["a", "b"].map(|text| item_fingerprint(&secret(text), false, &library));
         assert_eq!(hidden[0], hidden[1]);
     }
 }

@@ -9,7 +9,7 @@ use crate::graph::{
     Definition,
     definition::{ErasedArguments, Open},
     import::ModuleContent,
-    module::{CustomComponentCatalogue, ModuleScope, ScopeKind, blocks},
+    module::{CustomComponentCatalogue, ModuleScope, ScopeKind, collect_blocks},
     plan::PlannedNode,
 };
 
@@ -85,10 +85,12 @@ impl GraphBuilder<'_> {
         arguments: Box<dyn ErasedArguments>,
     ) -> Option<ModuleContent> {
         let existing = environment.running.get(&node.id);
-        if let Some(existing) = existing.filter(|existing| existing.would_be(&node, &*arguments)) {
+        if let Some(existing) =
+            existing.filter(|existing| existing.is_equivalent_to(&node, &*arguments))
+        {
             let waiting = environment.waiting.filter(|id| **id == node.id);
             let content = waiting.and(existing.candidate.clone());
-            let module = ModuleContent::of(content.as_ref().unwrap_or(&existing.exports));
+            let module = ModuleContent::from_exports(content.as_ref().unwrap_or(&existing.exports));
             self.prepared.push(PreparedNode::Kept(node, content));
             return module;
         }
@@ -103,7 +105,7 @@ impl GraphBuilder<'_> {
             return None;
         }
         let exports = self.fetch_component(environment, node, open, arguments)?;
-        ModuleContent::of(&exports)
+        ModuleContent::from_exports(&exports)
     }
 
     /// Evaluates a module and returns its declarations.
@@ -125,7 +127,7 @@ impl GraphBuilder<'_> {
         for source in &module.files {
             let (file, errors) = syntax::parse(source);
             self.diagnostics.extend(errors);
-            located.extend(blocks(source, file.body, &mut self.diagnostics));
+            located.extend(collect_blocks(source, file.body, &mut self.diagnostics));
         }
 
         let inherited = || module_scope.variables.get(MODULE_PATH).cloned();

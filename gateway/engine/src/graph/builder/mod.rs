@@ -22,7 +22,7 @@ use super::{
     engine::Nodes,
     export::ExportPublisher,
     metrics::EngineMetrics,
-    module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, ScopeKind, blocks},
+    module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, ScopeKind, collect_blocks},
     node::GraphNode,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
@@ -152,7 +152,7 @@ impl<'a> GraphBuilder<'a> {
         for source in files {
             let (file, errors) = syntax::parse(source);
             self.diagnostics.extend(errors);
-            located.extend(blocks(source, file.body, &mut self.diagnostics));
+            located.extend(collect_blocks(source, file.body, &mut self.diagnostics));
         }
 
         let directory = files.first().map_or(".", |file| directory_of(file.name()));

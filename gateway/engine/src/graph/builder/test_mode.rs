@@ -21,7 +21,7 @@ impl RuntimeEnvironment<'_> {
     /// Whether a component of this type may fetch its exports.
     pub(super) fn may_fetch(&self, name: &str) -> bool {
         let test_mode = self.test_mode;
-        test_mode.is_none_or(|mode| (mode.part)(name) != TestRole::Stands)
+        test_mode.is_none_or(|mode| (mode.part)(name) != TestRole::Mocked)
     }
 
     /// Whether a component of this type may fail to build because a file is missing.

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 use syntax::{Diagnostics, Evaluator, Value, status};
 
-use super::{Engine, NodeView, follow::scope};
+use super::{Engine, NodeView, follow::expression_scope};
 use crate::{
     boxed,
     graph::{Health, node::GraphNode, plan::BlockKind},
@@ -35,7 +35,7 @@ impl Engine {
         let node = state.nodes.get(id)?;
         let planned = &node.planned;
 
-        let scope = scope(&state.nodes, &planned.variables, &planned.references);
+        let scope = expression_scope(&state.nodes, &planned.variables, &planned.references);
         let library = &self.settings.library;
         let body = &planned.block.body;
         let arguments = match &planned.kind {
@@ -54,7 +54,7 @@ impl Engine {
         Some(NodeDetail {
             view,
             arguments,
-            exports: exports(node),
+            exports: visible_exports(node),
             debug_info: match &node.work {
                 Some(runtime) => status::blocks_to_json(&runtime.instance.debug_info()),
                 None => json!([]),
@@ -65,7 +65,7 @@ impl Engine {
 }
 
 /// A node's exports. The value of a `foreach` or an import is internal and not shown.
-fn exports(node: &GraphNode) -> Json {
+fn visible_exports(node: &GraphNode) -> Json {
     match (&node.planned.kind, &node.exports) {
         (BlockKind::Foreach | BlockKind::Import(_), _) => json!([]),
         (_, Value::Object(exports)) => status::object_to_json(exports),

@@ -37,7 +37,7 @@ pub(super) struct StopPermit {
 
 impl StopPermit {
     /// Waits for the turn. The components that it references wait until this is dropped.
-    pub(super) async fn come(&self) {
+    pub(super) async fn wait(&self) {
         for user in &self.users {
             user.cancelled().await;
         }
@@ -128,10 +128,11 @@ impl DrainingComponents {
 
             let slot = Arc::new(Mutex::new(Some(node)));
             self.slots.insert(id.clone(), slot.clone());
-            let (services, hurry) = (services.clone(), self.hurry.clone());
+            let services = services.clone();
+            let hurry = self.hurry.clone();
             tasks.spawn(async move {
-                turn.come().await;
-                stay(&services, &id, &slot, &hurry).await;
+                turn.wait().await;
+                wait_until_drained(&services, &id, &slot, &hurry).await;
                 let node = lock(&slot).take();
                 if let Some(node) = node {
                     node.stop(stop_deadline).await;
@@ -175,13 +176,19 @@ impl DrainingComponents {
 }
 
 /// Waits until a component has no pending data, is added again, or times out.
-async fn stay(services: &Services, id: &str, slot: &NodeSlot, hurry: &CancellationToken) {
+async fn wait_until_drained(
+    services: &Services,
+    id: &str,
+    slot: &NodeSlot,
+    hurry: &CancellationToken,
+) {
     let pause = async || {
         tokio::select! {
             () = sleep(LOOK_EVERY) => {}
             () = hurry.cancelled() => {}
         }
     };
+
     // Requests in flight may still reach it.
     if lock(slot).as_ref().is_some_and(GraphNode::takes_data) {
         pause().await;
@@ -189,8 +196,9 @@ async fn stay(services: &Services, id: &str, slot: &NodeSlot, hurry: &Cancellati
     if let Some(node) = &*lock(slot) {
         node.close();
     }
+
     let closed_at = Instant::now();
-    let latest = closed_at + STAY_MAX;
+    let deadline = closed_at + STAY_MAX;
     let has_backlog = || {
         !pending_queues(services, id).is_empty()
             || services
@@ -198,14 +206,15 @@ async fn stay(services: &Services, id: &str, slot: &NodeSlot, hurry: &Cancellati
                 .get()
                 .is_some_and(|log| !log.is_drained(id, closed_at))
     };
-    let mut is_told = false;
+
+    let mut has_logged = false;
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
     let is_in_use = || lock(slot).as_ref().is_some_and(GraphNode::is_in_use);
     while (is_in_use() || has_backlog()) && lock(slot).is_some() {
-        if hurry.is_cancelled() || Instant::now() > latest {
+        if hurry.is_cancelled() || Instant::now() > deadline {
             return;
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_logged, true) {
             tracing::info!(
                 component = id,
                 "component was removed from the configuration; it keeps running until its queue is drained"

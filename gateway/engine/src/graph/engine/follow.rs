@@ -93,7 +93,7 @@ impl Engine {
     fn evaluate(&self, nodes: &mut Nodes, index: usize) -> Result<bool, String> {
         let planned = &nodes[index].planned;
         let _evaluation = self.metrics.evaluate(&planned.id);
-        let scope = scope(nodes, &planned.variables, &planned.references);
+        let scope = expression_scope(nodes, &planned.variables, &planned.references);
         let mut diagnostics = Diagnostics::default();
         let library = &self.settings.library;
 
@@ -103,7 +103,7 @@ impl Engine {
             }
             BlockKind::Argument(instance_arguments) => {
                 let caller_scope = match instance_arguments {
-                    Some(instance_arguments) => self::scope(
+                    Some(instance_arguments) => expression_scope(
                         nodes,
                         &instance_arguments.variables,
                         &instance_arguments.references,
@@ -129,7 +129,7 @@ impl Engine {
                     return Err(diagnostics.render());
                 };
                 let node = &mut nodes[index];
-                let differs = !node.would_be(&node.planned, &*arguments);
+                let differs = !node.is_equivalent_to(&node.planned, &*arguments);
                 return Ok(self.record_change(node, differs));
             }
             BlockKind::Declare | BlockKind::Unusable => return Ok(false),
@@ -177,13 +177,13 @@ impl Engine {
             return Err(diagnostics.render());
         };
 
-        if node.would_be(planned, &*arguments) {
+        if node.is_equivalent_to(planned, &*arguments) {
             node.health
                 .evaluated(Health::healthy("component evaluated"));
             return Ok(false);
         }
 
-        let Some(slot) = ComponentSlot::of(node, planned) else {
+        let Some(slot) = ComponentSlot::reuse_from(node, planned) else {
             return Ok(false);
         };
         let ctx = slot.ctx(planned, &self.services, &self.publisher);
@@ -212,7 +212,11 @@ impl Engine {
 }
 
 /// The scope for expressions over the running nodes.
-pub(super) fn scope(nodes: &Nodes, variables: &Object, references: &[NodeReference]) -> NodeScope {
+pub(super) fn expression_scope(
+    nodes: &Nodes,
+    variables: &Object,
+    references: &[NodeReference],
+) -> NodeScope {
     let exports = references.iter().filter_map(|reference| {
         let node = nodes.get(&reference.id)?;
         Some((reference.name.clone(), node.exports.clone()))

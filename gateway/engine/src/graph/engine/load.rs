@@ -167,7 +167,7 @@ impl Engine {
                     let predecessor = predecessor.and_then(|mut old| old.take_task());
                     match self.test_role(&node) {
                         TestRole::Runs => node.start(predecessor, self.stop_deadline),
-                        role => node.stand(role == TestRole::Serves),
+                        role => node.install_without_running(role == TestRole::Serves),
                     }
                     *node
                 }
@@ -193,15 +193,15 @@ impl Engine {
         state
             .leaving
             .dismiss(old, services, tasks, self.stop_deadline);
-        self.metrics.running(healths(&state.nodes));
+        self.metrics.running(component_health(&state.nodes));
         summary
     }
 }
 
 /// The health of all components, excluding configuration blocks, arguments and exports.
-fn healths(nodes: &Nodes) -> Vec<HealthReport> {
+fn component_health(nodes: &Nodes) -> Vec<HealthReport> {
     let components = nodes.values().filter(|node| {
-        let kind = super::view::kind(node);
+        let kind = super::view::node_kind(node);
         kind.is_some_and(|kind| kind != NodeKind::Block)
     });
     components.map(|node| node.health.clone()).collect()

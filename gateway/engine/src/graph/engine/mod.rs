@@ -255,7 +255,7 @@ impl Engine {
         let stops = in_turn(nodes)
             .into_iter()
             .map(|(id, node, turn)| async move {
-                turn.come().await;
+                turn.wait().await;
                 if removed.contains(&id) {
                     self.flush_removed(&id).await;
                 }
@@ -282,13 +282,14 @@ impl Engine {
             Some(timeout) => (timeout, None),
             None => (self.drain_timeout, self.stall_timeout),
         };
-        let paused = self.services.ledger().halted();
+        let paused = self.services.ledger().paused_queues();
         let mut lowest_pending = u64::MAX;
         let mut progressed_at = Instant::now();
 
         while started_at.elapsed() < timeout {
             let queues = pending_queues(&self.services, component).into_iter();
-            let running = queues.filter(|(destination, _)| paused.halt(destination).is_none());
+            let running =
+                queues.filter(|(destination, _)| paused.find_pause(destination).is_none());
             let pending: u64 = running.map(|(_, items)| items).sum();
             if pending < lowest_pending {
                 lowest_pending = pending;
@@ -313,13 +314,13 @@ impl Engine {
         test_mode.map_or(TestRole::Runs, |mode| (mode.part)(&node.planned.name()))
     }
 
-    /// Redirects the input of a component that is only built ([`TestRole::Stands`]).
+    /// Redirects the input of a component that is only built ([`TestRole::Mocked`]).
     #[boxed]
     pub async fn stand_in(&self, id: &str, consumer: Arc<dyn Consumer>) {
         let state = self.state.lock().await;
         let runtime = state.nodes.get(id).and_then(|node| node.work.as_ref());
         if let Some(runtime) = runtime {
-            runtime.port.lead_to(Some(consumer));
+            runtime.port.set_consumer(Some(consumer));
         }
     }
 
@@ -333,14 +334,14 @@ impl Engine {
 
 /// The functions available to expressions.
 pub fn standard_library() -> Library {
-    library(System)
+    build_library(System)
 }
 
 /// Like [`standard_library`], for validating a configuration that may run on another host.
 pub fn checking_library() -> Library {
-    library(Elsewhere)
+    build_library(Elsewhere)
 }
 
-fn library(environment: impl Environment + 'static) -> Library {
+fn build_library(environment: impl Environment + 'static) -> Library {
     Library::new(Arc::new(environment), env!("CARGO_PKG_VERSION"))
 }

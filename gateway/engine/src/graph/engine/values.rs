@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use syntax::{Evaluator, Object, Scope, Value, ast::Statement};
 
-use super::{Engine, follow::scope};
+use super::{Engine, follow::expression_scope};
 use crate::{
     boxed,
     graph::{Health, module::parent, plan::PlannedNode},
@@ -73,7 +73,7 @@ impl Engine {
         let argument = body
             .attributes()
             .find(|attribute| attribute.name.text == **name)?;
-        let scope = scope(&state.nodes, &planned.variables, &planned.references);
+        let scope = expression_scope(&state.nodes, &planned.variables, &planned.references);
         let evaluator = Evaluator::new(&planned.source, &scope, &self.settings.library);
         evaluator.evaluate(&argument.value).ok()
     }
@@ -102,7 +102,7 @@ impl Engine {
     pub async fn resolve(&self, id: &str, names: &[&str]) -> Option<(Value, usize)> {
         let state = self.state.lock().await;
         let planned = &state.nodes.get(id)?.planned;
-        let node_scope = scope(&state.nodes, &planned.variables, &planned.references);
+        let node_scope = expression_scope(&state.nodes, &planned.variables, &planned.references);
         if let Some(resolved) = node_scope.resolve(names) {
             return Some(resolved);
         }
@@ -139,7 +139,7 @@ impl Engine {
 
         let values = running.map(|(node, runtime)| {
             let planned = &node.planned;
-            let scope = scope(&state.nodes, &planned.variables, &planned.references);
+            let scope = expression_scope(&state.nodes, &planned.variables, &planned.references);
             let evaluator = Evaluator::new(&planned.source, &scope, &self.settings.library);
             let mut statements = planned.block.body.statements.iter();
             ComponentValues {

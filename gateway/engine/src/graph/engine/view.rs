@@ -63,7 +63,7 @@ pub struct NodeView {
     /// Whether it supports live debugging.
     pub can_be_watched: bool,
     /// Whether it forwards data to other components.
-    pub hands_on: bool,
+    pub forwards_data: bool,
     /// The items that it has received, indexed like [`Signal::ALL`].
     pub taken: [u64; Signal::ALL.len()],
     /// The IDs of the modules that it contains.
@@ -102,7 +102,7 @@ impl Engine {
     pub async fn view(&self) -> Vec<NodeView> {
         let state = self.state.lock().await;
         let visible = state.nodes.values().filter_map(|node| {
-            let kind = kind(node)?;
+            let kind = node_kind(node)?;
             Some((node, kind))
         });
         let visible: Vec<(&GraphNode, NodeKind)> = visible.collect();
@@ -120,7 +120,7 @@ impl Engine {
             }
         }
 
-        let mut edges = edges(&visible);
+        let mut edges = data_flow_edges(&visible);
         let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
         let view = |(node, kind): &(&GraphNode, NodeKind)| NodeView {
             id: node.planned.id.clone(),
@@ -140,7 +140,7 @@ impl Engine {
                 .work
                 .as_ref()
                 .is_some_and(|runtime| runtime.port.live().is_some()),
-            hands_on: node
+            forwards_data: node
                 .work
                 .as_ref()
                 .is_some_and(|runtime| runtime.port.has_outputs()),
@@ -149,7 +149,7 @@ impl Engine {
                 .as_ref()
                 .map(|runtime| runtime.port.taken_items())
                 .unwrap_or_default(),
-            modules: modules(node, &module_ids),
+            modules: child_modules(node, &module_ids),
             health: node.health.get(),
             since: node.health.since(),
         };
@@ -162,7 +162,7 @@ impl Engine {
 
 /// The data flow edges by source ID. Data flows to a referenced receiver, and from any other
 /// referenced value, such as a list of targets.
-fn edges<'a>(visible: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
+fn data_flow_edges<'a>(visible: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
     let nodes: HashMap<&str, &'a GraphNode> = visible
         .iter()
         .map(|(node, _)| (&*node.planned.id, *node))
@@ -225,7 +225,7 @@ fn takes_data(node: &GraphNode, export: &str) -> Option<bool> {
 }
 
 /// The kind of a node, or `None` if the API does not list it.
-pub(super) fn kind(node: &GraphNode) -> Option<NodeKind> {
+pub(super) fn node_kind(node: &GraphNode) -> Option<NodeKind> {
     match &node.planned.kind {
         BlockKind::Component(definition) => Some(match definition.label {
             LabelRequirement::Required => NodeKind::Component,
@@ -240,7 +240,7 @@ pub(super) fn kind(node: &GraphNode) -> Option<NodeKind> {
 }
 
 /// The IDs of the modules in a node: one for a custom component, and one per item for a `foreach`.
-fn modules(node: &GraphNode, module_ids: &BTreeSet<&str>) -> Vec<Arc<str>> {
+fn child_modules(node: &GraphNode, module_ids: &BTreeSet<&str>) -> Vec<Arc<str>> {
     let id = &node.planned.id;
     match node.planned.kind {
         BlockKind::Instance(_) => vec![id.clone()],

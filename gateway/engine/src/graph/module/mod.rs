@@ -51,7 +51,7 @@ impl DeclareBlock {
         let body = located.block.body.clone();
         Self {
             block: located.block.clone(),
-            blocks: blocks(&located.source, body, diagnostics),
+            blocks: collect_blocks(&located.source, body, diagnostics),
             used: AtomicBool::new(false),
         }
     }
@@ -74,7 +74,7 @@ impl DeclareBlock {
 }
 
 /// Returns the blocks of a body, and reports any attributes as errors.
-pub(super) fn blocks(
+pub(super) fn collect_blocks(
     source: &SourceFile,
     body: Body,
     diagnostics: &mut Diagnostics,

@@ -17,7 +17,7 @@ use crate::graph::{
 const FOREACH_STABILITY: Stability = Stability::Experimental;
 
 /// Builds a scope's catalogue, and marks the blocks that are declarations.
-pub(super) fn catalogue<'a>(
+pub(super) fn build_catalogue<'a>(
     module_scope: &ModuleScope<'a>,
     blocks: &[LocatedBlock],
     settings: &PlanSettings,
@@ -62,18 +62,18 @@ pub(super) fn catalogue<'a>(
 /// Whether a block is an import, including one that only Alloy supports, whose content is then
 /// unknown.
 fn is_import(name: &str, settings: &PlanSettings) -> bool {
-    match definition(name, settings) {
+    match find_definition(name, settings) {
         Some(definition) => definition.is_import(),
         None => name.starts_with("import.") && settings.registry.known(name).is_some(),
     }
 }
 
-fn definition(name: &str, settings: &PlanSettings) -> Option<&'static Definition> {
+fn find_definition(name: &str, settings: &PlanSettings) -> Option<&'static Definition> {
     settings.registry.definition(name)
 }
 
 /// Determines a block's kind.
-pub(super) fn kind(
+pub(super) fn block_kind(
     module_scope: &ModuleScope<'_>,
     catalogue: &CustomComponentCatalogue<'_>,
     located: &LocatedBlock,
@@ -83,7 +83,7 @@ pub(super) fn kind(
     let name = block.name.dotted();
     let refuse = |message: String| Err(Diagnostic::error(&located.source, block.header(), message));
     let unlabelled = || refuse(format!("{name} block must have a label"));
-    let definition = definition(&name, settings);
+    let definition = find_definition(&name, settings);
     let is_import = definition.is_some_and(Definition::is_import);
 
     if let ScopeKind::Imported { remote } = module_scope.kind {

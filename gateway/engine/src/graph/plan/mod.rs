@@ -121,13 +121,13 @@ impl<'a> ScopePlan<'a> {
         diagnostics: &mut Diagnostics,
     ) -> Self {
         let (declares, catalogue) =
-            identify::catalogue(module_scope, blocks, settings, diagnostics);
+            identify::build_catalogue(module_scope, blocks, settings, diagnostics);
         let mut nodes = Vec::with_capacity(blocks.len());
         for (located, declares) in blocks.iter().zip(declares) {
             let kind = if declares {
                 Ok(BlockKind::Declare)
             } else {
-                identify::kind(module_scope, &catalogue, located, settings)
+                identify::block_kind(module_scope, &catalogue, located, settings)
             };
             let kind = kind.unwrap_or_else(|refusal| {
                 diagnostics.push(refusal);
@@ -145,8 +145,8 @@ impl<'a> ScopePlan<'a> {
         }
 
         report_duplicates(&mut nodes, diagnostics);
-        let names = resolve::names(module_scope, &nodes);
-        let needs = resolve::references(&mut nodes, &names, &settings.library, diagnostics);
+        let names = resolve::visible_names(module_scope, &nodes);
+        let needs = resolve::resolve_references(&mut nodes, &names, &settings.library, diagnostics);
         let nodes = in_dependency_order(nodes, &needs, diagnostics);
         Self {
             nodes,

@@ -19,7 +19,7 @@ const SCOPED: &[&str] = &["declare", "foreach"];
 const TEMPLATE: &str = "template";
 
 /// The nodes visible in a scope: its own and, in a template, those of the enclosing scope.
-pub(super) fn names(module_scope: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
+pub(super) fn visible_names(module_scope: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
     let mut names = match (module_scope.kind, module_scope.outer) {
         (ScopeKind::Template, Some(outer)) => outer.clone(),
         _ => Names::default(),
@@ -41,7 +41,7 @@ pub(super) fn names(module_scope: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Na
 }
 
 /// Resolves each node's references, and returns the indices of its dependencies.
-pub(super) fn references(
+pub(super) fn resolve_references(
     nodes: &mut [PlannedNode],
     names: &Names,
     library: &Library,

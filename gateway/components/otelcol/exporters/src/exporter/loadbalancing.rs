@@ -270,7 +270,7 @@ impl Component {
         let (settings, destination) = exporter.delivery()?;
         let (name, ctx) = (self.queue_name(backend), self.ctx.clone());
         let destination = Arc::new(destination);
-        let sender = QueueSender::of(PayloadFamily::Otlp, name, ctx, settings, destination);
+        let sender = QueueSender::for_family(PayloadFamily::Otlp, name, ctx, settings, destination);
         Ok(sender.sharing(&self.pauses))
     }
 

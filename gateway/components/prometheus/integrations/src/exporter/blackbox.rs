@@ -504,7 +504,7 @@ mod tests {
             let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9"))]);
             let mut page = Exposition::new();
             let collected = blackbox
-                .collect(&ScrapeQuery::of(&url, &headers), &mut page)
+                .collect(&ScrapeQuery::from_request(&url, &headers), &mut page)
                 .await;
             collected.map(|()| page.finish())
         };

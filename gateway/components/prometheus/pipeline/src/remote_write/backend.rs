@@ -191,7 +191,7 @@ impl RemoteWriteBackend {
             // The first request has stored the valid samples.
             ResponseClass::Known(DeliveryVerdict::Refused(rejection)) => {
                 DeliveryVerdict::Refused(Rejection {
-                    rest: ValidItemsOutcome::Stored,
+                    valid_items: ValidItemsOutcome::Stored,
                     ..rejection
                 })
             }

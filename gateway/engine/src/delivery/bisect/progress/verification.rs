@@ -64,6 +64,7 @@ impl RequestProgress {
         if first_new == start || first_new == end {
             return self.bisect(sub, rejection);
         }
+
         let sub = SubRequest {
             group: start,
             rejection: Some(rejection.clone()),
@@ -103,7 +104,7 @@ impl RequestProgress {
                 if sub.is_late || known.is_refused(series) {
                     let message = Some(rejection.message.clone());
                     self.lose_range(index..index + 1, rejection.reason, message);
-                } else if rejection.fault != RejectionCause::Origin
+                } else if rejection.cause != RejectionCause::Origin
                     || was_delayed
                     || self.verification.has_expired_items
                     || self.verification.has_omitted_items
@@ -158,6 +159,7 @@ impl RequestProgress {
         if let Some(reported) = self.verification.reported {
             return reported > self.lost_items();
         }
+
         let is_incomplete = self.losses.iter().any(|loss| loss.reason == UNCONFIRMED);
         let is_unexplained =
             |sub: &SubRequest| sub.has_rejected || is_incomplete && sub.is_rejected_for_timestamp();
@@ -169,6 +171,7 @@ impl RequestProgress {
         {
             return true;
         }
+
         let sample = |item: u64| samples.get(item as usize);
         // The request may have been split before the rejection, so all its parts count.
         let lost: HashSet<u64> = self
@@ -180,6 +183,7 @@ impl RequestProgress {
         let accepted: HashSet<u64> = accepted
             .filter_map(|item| Some(sample(item)?.series))
             .collect();
+
         // Samples that are out of order within the request say nothing about other writers.
         let late = late_samples(samples);
         let rejected = self
@@ -190,6 +194,7 @@ impl RequestProgress {
         let mut rejected = rejected
             .filter(|item| !late.contains(item))
             .filter_map(sample);
+
         let oldest = verified.iter().flat_map(|sub| self.items(&sub.range));
         let oldest = oldest.filter_map(|item| Some(sample(item)?.time)).min();
         // Another writer was ahead of these samples, and may have been for the other series too.

@@ -16,12 +16,12 @@ use crate::delivery::classify::{
 const SAMPLES: u64 = 10;
 const RETRY_AFTER: Duration = Duration::from_secs(6);
 
-fn describe(verdict: &DeliveryVerdict) -> String {
+fn describe_verdict(verdict: &DeliveryVerdict) -> String {
     match verdict {
         DeliveryVerdict::Refused(rejection) => {
             format!(
                 "{} {:?} {:?}",
-                rejection.reason, rejection.rest, rejection.fault
+                rejection.reason, rejection.valid_items, rejection.cause
             )
         }
         DeliveryVerdict::Dropped {
@@ -91,7 +91,7 @@ fn check_remote_write(model: &BackendModel, status: u16, message: &str, expected
     };
     for written in counts {
         let outcome = match classify_write(status, message, *written) {
-            ResponseClass::Known(verdict) => describe(&verdict),
+            ResponseClass::Known(verdict) => describe_verdict(&verdict),
             ResponseClass::ExemplarRejected { .. } => "Ancillary".to_owned(),
             other => format!("{other:?}"),
         };
@@ -113,7 +113,7 @@ fn check_otlp(signal: Signal, status: u16, message: &str, expected: &str) {
             &headers,
             body,
         );
-        assert_eq!(describe(&verdict), expected, "{status} {message}");
+        assert_eq!(describe_verdict(&verdict), expected, "{status} {message}");
     }
 
     let code = match status {
@@ -125,7 +125,7 @@ fn check_otlp(signal: Signal, status: u16, message: &str, expected: &str) {
     };
     let error = tonic::Status::with_details(code, message, details);
     let verdict = classify::grpc(signal, Err(&error));
-    assert_eq!(describe(&verdict), expected, "{code:?} {message}");
+    assert_eq!(describe_verdict(&verdict), expected, "{code:?} {message}");
 }
 
 fn check_model(model: &BackendModel, signal: Signal, responses: &str) {

@@ -145,7 +145,8 @@ impl BackendProtocol {
             Self::RemoteWrite => {
                 let mut writer = SeriesWriter::new();
                 for item in items {
-                    let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+                    let mut labels = LabelSet::new();
+                    let mut encoded = Vec::new();
                     labels.push("__name__", &format!("s{}", item.series));
                     for (name, value) in item.ha_labels() {
                         labels.push(name, value);
@@ -157,7 +158,8 @@ impl BackendProtocol {
             }
             Self::OtlpMetrics => {
                 let point = |item: &SimulatedItem| {
-                    let (series, time) = (item.series.to_string(), item.time as u64 * 1_000_000);
+                    let series = item.series.to_string();
+                    let time = item.time as u64 * 1_000_000;
                     otlp_series::tests::gauge(
                         &item.ha_labels(),
                         &[("s", &series)],
@@ -366,7 +368,9 @@ impl ModelBackend {
             _ => (0, "rejected (err-mimir-sample-out-of-order)", false),
         };
         // Only the first error is reported.
-        let (mut newest, mut valid, mut error) = (state.newest.clone(), Vec::new(), None);
+        let mut newest = state.newest.clone();
+        let mut valid = Vec::new();
+        let mut error = None;
         for item in &items {
             let newest = newest
                 .entry((item.tenant, item.series))

@@ -58,13 +58,12 @@ fn body(batch: &Batch) -> Bytes {
 impl FanOut {
     /// Submits a batch. Calls for one tenant must not overlap.
     pub(super) async fn submit(&self, intake: &Intake, batch: Batch) -> Result<(), Refusal> {
-        let (ids, tenant) = (
-            self.protocol.decode(&body(&batch)),
-            batch.context.tenant.clone(),
-        );
+        let ids = self.protocol.decode(&body(&batch));
+        let tenant = batch.context.tenant.clone();
         let before = self.missed_items(&tenant);
         intake.submit(self, batch).await?;
-        let (mut history, now) = (self.history.lock().unwrap(), Instant::now());
+        let mut history = self.history.lock().unwrap();
+        let now = Instant::now();
         history.committed.extend(ids.iter().map(|id| (*id, now)));
         for (index, after) in self.missed_items(&tenant).into_iter().enumerate() {
             if after > before[index] {
@@ -103,10 +102,12 @@ impl FanOut {
 
     /// The ledger's count of missed items for each destination.
     fn missed_items(&self, tenant: &Tenant) -> Vec<u64> {
-        let (ledger, signal) = (self.services.ledger(), self.protocol.signal());
+        let ledger = self.services.ledger();
+        let signal = self.protocol.signal();
         let missed = |sender: &Arc<QueueSender>| {
-            let counter =
-                |reason| ledger.tally(&sender.name(), signal, tenant, ItemOutcome::Dropped(reason));
+            let counter = |reason| {
+                ledger.counter(&sender.name(), signal, tenant, ItemOutcome::Dropped(reason))
+            };
             MISS_REASONS
                 .map(|reason| counter(reason).unwrap().get())
                 .iter()

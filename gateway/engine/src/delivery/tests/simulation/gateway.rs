@@ -142,10 +142,10 @@ pub(super) async fn dead_letters(
         component: Some(name(destination)),
         ..DeadLetterSelection::default()
     };
-    let kept = DeadLetters::new(services.wal().clone())
+    let listed = DeadLetters::new(services.wal().clone())
         .list(&selection)
         .await;
-    let letters = kept.unwrap().into_iter().flat_map(|kept| kept.letters);
+    let letters = listed.unwrap().into_iter().flat_map(|entry| entry.letters);
     letters
         .flat_map(|letter| protocol.decode(&letter.plain().unwrap()))
         .collect()
@@ -180,21 +180,24 @@ impl SimulatedGateway {
 
     pub(super) fn start_components(&mut self) {
         let ctx = |id: &str| ComponentContext::alone(id, self.services.clone());
-        let (protocol, mut tasks) = (self.pipeline.protocol, <[Tasks; 2]>::default());
+        let protocol = self.pipeline.protocol;
+        let mut tasks = <[Tasks; 2]>::default();
         let mut senders = Vec::new();
+
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
             let ctx = ctx(&name(index));
-            let (family, name) = (protocol.family(), ctx.id().clone());
-            let sender = QueueSender::of(family, name, ctx, settings.clone(), backend.clone());
-            let (sender, stop) = (
-                Arc::new(sender.sharing(&self.pauses)),
-                tasks[1].stop.clone(),
-            );
+            let family = protocol.family();
+            let name = ctx.id().clone();
+            let sender =
+                QueueSender::for_family(family, name, ctx, settings.clone(), backend.clone());
+            let sender = Arc::new(sender.sharing(&self.pauses));
+            let stop = tasks[1].stop.clone();
             senders.push(sender.clone());
             tasks[1]
                 .set
                 .spawn(async move { Ok(sender.run(stop).await?) });
         }
+
         let fan_out = Arc::new(FanOut {
             protocol,
             senders,
@@ -207,6 +210,7 @@ impl SimulatedGateway {
             tasks[0].set.spawn(run);
             stage
         });
+
         let mut intake = Intake::new(&ctx("receiver.r"));
         if self.pipeline.is_scraped {
             intake = intake.without_backpressure();
@@ -308,6 +312,7 @@ impl SimulatedGateway {
         for (backend, _) in &self.destinations {
             backend.state().items.extend(&items);
         }
+
         let protocol = self.pipeline.protocol;
         let tenant = Tenant::new(&format!("t{tenant}")).unwrap();
         let batch = batch(
@@ -316,6 +321,7 @@ impl SimulatedGateway {
             items.len() as u64,
             protocol.encode(&items),
         );
+
         let running = self.running.as_ref().unwrap();
         let result = match &running.stage {
             Some(stage) => running.intake.submit(&stage.backlog, batch).await.map(drop),
@@ -328,6 +334,7 @@ impl SimulatedGateway {
             );
             return None;
         }
+
         let ids: Vec<u32> = items.iter().map(|item| item.id).collect();
         self.acknowledged.extend(&ids);
         self.requests.push(ids.clone());
@@ -389,7 +396,8 @@ impl SimulatedGateway {
     pub(super) fn has_parked(&self, destination: usize) -> bool {
         let mut queues = self.services.wal().iter_queues();
         queues.any(|queue| {
-            QueueLocation::of(&queue.name).is_parked() && queue.name.contains(&name(destination))
+            QueueLocation::from_queue_name(&queue.name).is_parked()
+                && queue.name.contains(&name(destination))
         })
     }
 

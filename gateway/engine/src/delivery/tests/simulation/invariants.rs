@@ -11,7 +11,8 @@ const LAG_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize) {
     let destination = &plan.destinations[index];
-    let (totals, dead_letters) = (gateway.totals(index), gateway.dead_letters(index).await);
+    let totals = gateway.totals(index);
+    let dead_letters = gateway.dead_letters(index).await;
     let stored_at = gateway.destinations[index].0.state().stored.clone();
     let stored: BTreeSet<u32> = stored_at.keys().copied().collect();
     let history = gateway.history.lock().unwrap();

@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn parked_items(gateway: &SimulatedGateway) -> u64 {
     let queues = gateway.services.wal().iter_queues();
-    let parked = queues.filter(|stats| QueueLocation::of(&stats.name).is_parked());
+    let parked = queues.filter(|stats| QueueLocation::from_queue_name(&stats.name).is_parked());
     parked.map(|stats| stats.items).sum()
 }
 

@@ -79,11 +79,14 @@ impl Plan {
                 .random_bool(0.3)
                 .then(|| one_of(random, &[2 << 10, 8 << 10])),
         };
-        let (has_kills, has_poison) = (random.random_bool(0.3), random.random_bool(0.25));
+
+        let has_kills = random.random_bool(0.3);
+        let has_poison = random.random_bool(0.25);
         let has_series = pipeline.protocol.signal() == protos::Signal::Metrics;
         let destinations = (0..random.random_range(1..=3))
             .map(|_| DestinationPlan::new(random, has_series))
             .collect();
+
         Self {
             pipeline,
             tenants: random.random_range(1..=3),
@@ -126,6 +129,7 @@ impl DestinationPlan {
             6 => FaultKind::Outages(FailureMode::ShardDown),
             _ => FaultKind::Outages(one_of(random, &AMBIGUOUS)),
         };
+
         let has_limit = random.random_bool(0.15);
         let behaviour = BackendBehaviour {
             rolls_back: random.random_bool(0.5),
@@ -141,6 +145,7 @@ impl DestinationPlan {
             expired_before: if has_series { EXPIRED_BEFORE } else { 0 },
             rate_limit: random.random_bool(0.15).then_some((5.0, 20.0)),
         };
+
         let mut settings = settings();
         settings.retry.initial = Duration::from_millis(random.random_range(30..2000));
         settings.retry.max = Duration::from_secs(one_of(random, &[5, 300]));
@@ -154,6 +159,7 @@ impl DestinationPlan {
             queue.budget.on_full = one_of(random, &[OnFull::Refuse, OnFull::DropOldest]);
         }
         settings.queue = Some(queue);
+
         Self {
             fault,
             behaviour,

@@ -150,6 +150,7 @@ fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
                 },
                 true,
             );
+
             backend.state().outage = Some(FailureMode::ConnectionRefused);
             for batch in 0..6 {
                 gateway.submit(0, 0..4, |_| false).await;
@@ -162,11 +163,14 @@ fn overtaken_backlog_becomes_dead_letters_and_is_not_counted_as_delivered() {
                     .wait(MINUTE, |_| backend.state().requests.len() > 2)
                     .await
             );
+
             gateway.stop_components().await;
             gateway.restart(false);
             backend.state().outage = None;
             drain(&gateway).await;
-            let (totals, context) = (gateway.totals(0), format!("{protocol:?} {rolls_back}"));
+
+            let totals = gateway.totals(0);
+            let context = format!("{protocol:?} {rolls_back}");
             assert_eq!(gateway.missing(0), (0..12).collect(), "{context}");
             assert!(
                 gateway

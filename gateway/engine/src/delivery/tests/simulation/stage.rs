@@ -54,10 +54,12 @@ impl Stage {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), crate::graph::ComponentError> {
-        let (mut reader, mut held) = (queue.reader().unwrap(), Vec::new());
+        let mut reader = queue.reader().unwrap();
+        let mut held = Vec::new();
         let mut ticks = interval(self.holding.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
+
         while !stop.is_cancelled() {
             tokio::select! {
                 biased;
@@ -69,6 +71,7 @@ impl Stage {
                 _ = ticks.tick() => {}
                 () = self.ctx.services().shutdown().flush_due(), if !held.is_empty() => {}
             }
+
             for entries in std::mem::take(&mut held).chunks(self.holding.records_max) {
                 let Some(outcome) = self.forward(&key, entries, &stop).await else {
                     return Ok(());

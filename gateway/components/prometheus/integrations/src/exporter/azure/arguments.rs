@@ -189,7 +189,7 @@ mod tests {
         let arguments = decode::<Arguments>(text).unwrap();
         let merge = |query: &str| {
             let url = format!("/?{query}").parse().unwrap();
-            arguments.with_overrides(&ScrapeQuery::of(&url, &http::HeaderMap::new()))
+            arguments.with_overrides(&ScrapeQuery::from_request(&url, &http::HeaderMap::new()))
         };
         let merged = merge("metrics=a&metrics=b&timespan=P1D").unwrap();
         assert_eq!(merged.metrics, ["a", "b"]);

@@ -90,7 +90,7 @@ impl SimulatedNode {
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
             let ctx = context(&gateway::name(index));
             let egress = Arc::new(Egress(self.host.clone(), backend.clone()));
-            let sender = Arc::new(QueueSender::of(
+            let sender = Arc::new(QueueSender::for_family(
                 PayloadFamily::Prometheus,
                 ctx.id().clone(),
                 ctx,
