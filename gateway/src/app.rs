@@ -13,12 +13,13 @@ use std::{
     collections::BTreeMap,
     fmt::{self, Write},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -557,10 +558,10 @@ impl ConfigLoadMetrics {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        *self.hash.lock().unwrap_or_else(PoisonError::into_inner) = Some(hash.to_owned());
+        *self.hash.lock() = Some(hash.to_owned());
         self.succeeded_at.store(now.as_secs(), Ordering::Relaxed);
         self.last_succeeded.store(true, Ordering::Relaxed);
-        *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.fault.lock() = None;
     }
 
     fn failed(&self, error: &LoadError) {
@@ -568,24 +569,19 @@ impl ConfigLoadMetrics {
             LoadError::Wrong(diagnostics) => summarize_diagnostics(diagnostics),
             other => other.to_string(),
         };
-        *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
+        *self.fault.lock() = Some(fault);
         self.last_succeeded.store(false, Ordering::Relaxed);
         self.failures.fetch_add(1, Ordering::Relaxed);
     }
 
     fn fault(&self) -> Option<String> {
-        let fault = self.fault.lock();
-        fault.unwrap_or_else(PoisonError::into_inner).clone()
+        self.fault.lock().clone()
     }
 }
 
 impl Collector for ConfigLoadMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let hash = self
-            .hash
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let hash = self.hash.lock().clone();
         let mut family = encoder.encode_descriptor(
             "corten_config_hash",
             "Hash of the running configuration",

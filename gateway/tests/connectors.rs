@@ -2,15 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-use std::{
-    cell::Cell,
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{cell::Cell, collections::HashMap, sync::Arc, time::Duration};
 
 use axum::{Router, body::Bytes, extract::State, routing::post};
 use http::Method;
+use parking_lot::Mutex;
 use protos::otlp::{
     ExportMetricsServiceRequest, Message,
     metrics::v1::{metric::Data, number_data_point::Value},
@@ -26,7 +22,7 @@ type Counts = Arc<Mutex<HashMap<String, i64>>>;
 
 async fn receive(State(counts): State<Counts>, body: Bytes) {
     let request = ExportMetricsServiceRequest::decode(body).unwrap();
-    let mut counts = counts.lock().unwrap();
+    let mut counts = counts.lock();
     for resource in request.resource_metrics {
         let metrics = resource.scope_metrics.into_iter().flat_map(|it| it.metrics);
         for metric in metrics.filter(|metric| metric.name.ends_with("calls")) {
@@ -119,7 +115,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
         tokio::join!(sending, killing);
     }
     let gateway = start().await.unwrap();
-    let total = || counts.lock().unwrap().values().sum::<i64>();
+    let total = || counts.lock().values().sum::<i64>();
     let acknowledged = i64::try_from(acknowledged.get()).unwrap();
     wait_until(async || total() >= acknowledged).await;
     gateway.end().await.unwrap();

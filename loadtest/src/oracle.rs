@@ -7,7 +7,9 @@
 //! Acknowledgements received during a simulated power cut are not binding, because a sync can
 //! report success while power fails. See [`PowerState`].
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::{
     Signal,
@@ -59,11 +61,6 @@ struct StreamArrivals {
     misdelivered: u64,
     /// One more than the highest sequence seen.
     next: u64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every critical section leaves the account consistent, so poisoning can be ignored.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The outcomes of the items of one signal and tenant at one destination.
@@ -123,7 +120,7 @@ impl DeliveryOracle {
                 ..StreamAccount::default()
             }),
         });
-        let mut streams = self.streams.write().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.write();
         streams.push(Arc::clone(&ledger));
         NumberStream {
             run: self.run,
@@ -170,7 +167,7 @@ impl DeliveryOracle {
                 &stream.tally(index),
             );
         }
-        let strays = *lock(&self.destinations[index]);
+        let strays = *self.destinations[index].lock();
         verdict.undecodable = strays.undecodable;
         for signal in Signal::ALL {
             let (invented, corrupted) = (
@@ -193,16 +190,13 @@ impl DeliveryOracle {
     }
 
     fn streams(&self) -> Vec<Arc<StreamLedger>> {
-        self.streams
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.streams.read().clone()
     }
 }
 
 impl StreamLedger {
     fn tally(&self, destination: usize) -> OutcomeCounts {
-        let account = lock(&self.account);
+        let account = self.account.lock();
         let arrivals = &account.arrivals[destination];
         let unseen = account.acked.missing_from(&[&arrivals.seen]);
         let missing = account
@@ -240,7 +234,7 @@ impl NumberStream {
 
     /// Issues the next `count` numbers and returns the first.
     pub fn claim(&self, count: u64) -> ItemNumber {
-        let mut account = lock(&self.ledger.account);
+        let mut account = self.ledger.account.lock();
         let sequence = account.issued;
         account.issued += count;
         ItemNumber {
@@ -258,7 +252,9 @@ impl NumberStream {
     /// Records that `count` numbers starting at `first`, sent at `sent`, were acknowledged.
     pub fn acknowledged(&self, sent: PowerPhase, first: ItemNumber, count: u64) {
         if self.power.is_binding(sent, count) {
-            lock(&self.ledger.account)
+            self.ledger
+                .account
+                .lock()
                 .acked
                 .insert(first.sequence, count);
         }
@@ -306,7 +302,7 @@ impl DestinationHandle {
 
     /// Records a request that could not be decoded.
     pub fn undecodable(&self) {
-        lock(&self.oracle.destinations[self.index]).undecodable += 1;
+        self.oracle.destinations[self.index].lock().undecodable += 1;
     }
 
     fn record(
@@ -318,11 +314,7 @@ impl DestinationHandle {
         let mut invented = delivery.strangers;
         for run in &delivery.runs {
             let ledger = {
-                let streams = self
-                    .oracle
-                    .streams
-                    .read()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let streams = self.oracle.streams.read();
                 streams.get(run.first.stream as usize).cloned()
             };
             let ours = run.first.run == self.oracle.run;
@@ -330,14 +322,14 @@ impl DestinationHandle {
                 invented += run.count;
                 continue;
             };
-            let mut account = lock(&ledger.account);
+            let mut account = ledger.account.lock();
             let first = run.first.sequence;
             let known = account.issued.saturating_sub(first).min(run.count);
             invented += run.count - known;
             enter(&ledger, &mut account.arrivals[self.index], first, known);
         }
         if invented + delivery.corrupted > 0 {
-            let mut strays = lock(&self.oracle.destinations[self.index]);
+            let mut strays = self.oracle.destinations[self.index].lock();
             strays.invented[signal as usize] += invented;
             strays.corrupted[signal as usize] += delivery.corrupted;
         }

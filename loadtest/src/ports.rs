@@ -5,9 +5,9 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr, UdpSocket},
     ops::Range,
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use rand::Rng;
 use tokio::net::TcpSocket;
 
@@ -28,7 +28,7 @@ static RESERVED: Mutex<Option<PortBlock>> = Mutex::new(None);
 /// briefly would not be enough: a process that is killed and restarted must find its port still
 /// free.
 pub fn free(count: usize) -> Result<Vec<SocketAddr>, Error> {
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = RESERVED.lock();
     let mut found = Vec::new();
     while found.len() < count {
         match reserved.as_mut().and_then(|block| block.ports.next()) {

@@ -6,10 +6,11 @@ use std::{
     fs::{File, OpenOptions},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     net::TcpStream,
@@ -200,7 +201,7 @@ impl ChildProcess {
     }
 
     fn refresh(&self) -> ResourceUsage {
-        let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = self.present.lock();
         present.update(self.id());
         *present
     }
@@ -288,7 +289,6 @@ async fn sample(pid: Pid, usage: Arc<Mutex<ResourceUsage>>) {
     loop {
         usage
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .update(pid.as_raw_nonzero().get().cast_unsigned());
         sleep(SAMPLE_INTERVAL).await;
     }

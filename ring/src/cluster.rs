@@ -1,13 +1,9 @@
 //! This member's handle on the cluster: join, publish state, watch the other members, leave.
 
-use std::{
-    fmt,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use chitchat::{Chitchat, NodeState};
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -184,8 +180,7 @@ impl Cluster {
         let members = self.views.borrow().members().count();
         let interval = Duration::from_secs((members / LOADS_PER_SECOND) as u64);
         {
-            let published_at = self.load_published_at.lock();
-            let mut published_at = published_at.unwrap_or_else(PoisonError::into_inner);
+            let mut published_at = self.load_published_at.lock();
             if published_at.is_some_and(|at| at.elapsed() < interval) {
                 return;
             }

@@ -4,13 +4,14 @@ use std::{
     collections::HashSet,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use async_trait::async_trait;
 use chitchat::ChitchatMessage;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::{Socket, Transport, transport::WARN_INTERVAL};
@@ -65,7 +66,7 @@ impl InboundFilter {
 
 impl FilterState {
     fn senders(&self) -> MutexGuard<'_, Option<HashSet<SocketAddr>>> {
-        self.senders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.senders.lock()
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -10,6 +9,7 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, Serializable,
     spawn_chitchat,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::RwLock, time::sleep};
 
 use crate::{Options, codec::DIGEST_COUNTERS_BYTES, inbound::InboundFilter};
@@ -190,7 +190,7 @@ impl GossipSupervisor {
     }
 
     fn status(&self) -> MutexGuard<'_, GossipStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     mem::Discriminant,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError, RwLock, RwLockReadGuard,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -15,6 +15,7 @@ use std::{
 use anyhow::Context;
 use async_trait::async_trait;
 use chitchat::ChitchatMessage;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use socket2::{Domain, Type};
 use tokio::{net::UdpSocket, time::Instant};
 
@@ -119,17 +120,12 @@ impl EncryptedUdp {
 
     /// Replaces the keys, including those of open sockets.
     pub fn set_keys(&self, keys: KeyRing) {
-        let current = self.shared.keys.write();
-        *current.unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.shared.keys.write() = keys;
     }
 
     /// The recent senders whose clocks differ, each with the seconds by which it is ahead.
     pub fn clock_skews(&self) -> Vec<(SocketAddr, i64)> {
-        self.shared
-            .skews
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .recent()
+        self.shared.skews.lock().recent()
     }
 
     /// Returns the counters of all sockets of this transport.
@@ -187,7 +183,7 @@ fn bind_socket(address: SocketAddr) -> io::Result<UdpSocket> {
 
 impl TransportState {
     fn keys(&self) -> RwLockReadGuard<'_, KeyRing> {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+        self.keys.read()
     }
 }
 
@@ -215,9 +211,9 @@ impl EncryptedSocket {
         if let Some(sender_clock) =
             sender_clock(datagram).filter(|_| is_skewed || plaintext.is_ok())
         {
-            let skews = self.shared.skews.lock();
-            skews
-                .unwrap_or_else(PoisonError::into_inner)
+            self.shared
+                .skews
+                .lock()
                 .record(from, sender_clock, unix_time());
             if is_skewed {
                 self.introduce(from, sender_clock, length == EMPTY_DATAGRAM_BYTES);

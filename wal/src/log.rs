@@ -21,12 +21,14 @@ pub(crate) mod writer;
 
 use std::fmt;
 use std::future::Future;
+use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::{CommitError, Error, OpenError};
@@ -78,6 +80,9 @@ struct WalInner {
     first_sequence: u64,
     running: Mutex<Option<WalThreads>>,
 }
+
+// A panic cannot leave `running` inconsistent.
+impl RefUnwindSafe for WalInner {}
 
 /// The threads and the lock of an open WAL.
 struct WalThreads {
@@ -620,11 +625,7 @@ impl Wal {
 
 impl WalInner {
     fn stop(&self, last_job: WriterJob) {
-        let running = self
-            .running
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let running = self.running.lock().take();
         let Some(WalThreads {
             writer,
             cleaner,

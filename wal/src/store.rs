@@ -23,11 +23,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Direction, ErrorKind,
     IngestExternalFileOptions, IteratorMode, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
@@ -199,13 +199,12 @@ impl RocksStore {
 
     /// Locks the write buffer. The lock is held for microseconds.
     pub(crate) fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 
     /// The lock held during a checkpoint.
     pub(crate) fn lock_checkpoints(&self) -> MutexGuard<'_, ()> {
-        let guard = self.checkpointing.lock();
-        guard.unwrap_or_else(PoisonError::into_inner)
+        self.checkpointing.lock()
     }
 
     /// Writes a batch to RocksDB. Waits for a slow flush, but fails on a stuck one: on a full disk

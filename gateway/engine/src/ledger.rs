@@ -19,9 +19,10 @@ mod tenant_labels;
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock},
+    sync::{Arc, OnceLock},
 };
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
@@ -220,16 +221,12 @@ impl Ledger {
         };
 
         let counters = &self.shared.counters;
-        if let Some(counter) = counters
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-        {
+        if let Some(counter) = counters.read().get(&key) {
             return Some(counter.clone());
         }
 
         let counter = self.shared.wal.get()?.tally(&key.name()).ok()?;
-        let mut counters = counters.write().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = counters.write();
         Some(counters.entry(key).or_insert(counter).clone())
     }
 
@@ -319,7 +316,7 @@ fn labels_of(name: &str) -> Option<LedgerLabels> {
 impl LedgerState {
     /// Holding the guard while reading the queues and the counters counts each item exactly once.
     fn retiring(&self) -> MutexGuard<'_, HashMap<String, wal::QueueStats>> {
-        self.retiring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.retiring.lock()
     }
 
     /// All counts as series. A destination whose queue was enabled later has both persistent

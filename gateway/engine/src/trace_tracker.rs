@@ -13,7 +13,7 @@ mod memory;
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, SystemTime},
@@ -21,6 +21,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, timeout, timeout_at},
@@ -290,15 +291,15 @@ impl TraceTracker {
 
 impl TrackerState {
     fn memory(&self) -> MutexGuard<'_, TraceIndex> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     fn until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.until.lock().unwrap_or_else(PoisonError::into_inner)
+        self.until.lock()
     }
 
     fn deciders(&self) -> MutexGuard<'_, Vec<(Arc<str>, mpsc::Sender<SamplerQuery>)>> {
-        self.deciders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deciders.lock()
     }
 
     /// Records batches until tracking expires.

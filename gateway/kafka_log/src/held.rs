@@ -28,7 +28,6 @@ use crate::{
     compacted::CompactedPartition,
     copies::{self, CopyOrigin},
     envelope::{ChunkId, Envelope, EnvelopeError, HeldPlacement, unix_milliseconds},
-    lock,
     reader::{CopyError, TopicReader},
     settings::held_topic,
 };
@@ -216,7 +215,7 @@ impl<'a> HeldReplica<'a> {
         self.has_removed_renamed = true;
 
         // A recreated topic can have fewer partitions.
-        let layout = lock(&self.reader.topic.state).layout;
+        let layout = self.reader.topic.state.lock().layout;
         let count = layout.map_or(i32::MAX, |layout| layout.partitions.get() as i32);
         let is_owned = |stored: &StoredRecord| {
             owned.contains(&stored.partition) || owned.contains(&0) && stored.partition >= count

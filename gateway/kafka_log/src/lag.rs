@@ -9,7 +9,7 @@ use std::{
 use kafka::{KafkaError, PartitionEnd, PartitionId};
 use tokio::time::{Instant, sleep};
 
-use crate::{KafkaLog, lock, metrics};
+use crate::{KafkaLog, metrics};
 
 const INTERVAL: Duration = Duration::from_secs(15);
 
@@ -35,7 +35,7 @@ pub(crate) async fn report_periodically(log: &KafkaLog) {
         for (topic, partitions) in metadata.topics {
             match measure_lag(log, &topic, partitions.len() as i32).await {
                 Ok(values @ [undelivered, _, expired]) => {
-                    let known = lock(&log.topics).get(&*topic).cloned();
+                    let known = log.topics.lock().get(&*topic).cloned();
                     if undelivered > expired && known.is_none_or(|known| !log.is_in_use(&known)) {
                         unread.insert(topic.to_string());
                     }
@@ -57,7 +57,7 @@ pub(crate) async fn report_periodically(log: &KafkaLog) {
                 unread.remove(&group.name);
             }
         }
-        *lock(&log.unread_topics) = unread;
+        *log.unread_topics.lock() = unread;
     }
 }
 
@@ -69,8 +69,8 @@ async fn measure_lag(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64
             number,
         })
         .collect();
-    let topic = lock(&log.topics).get(&**name).cloned();
-    let layout = topic.as_ref().and_then(|topic| lock(&topic.state).layout);
+    let topic = log.topics.lock().get(&**name).cloned();
+    let layout = topic.as_ref().and_then(|topic| topic.state.lock().layout);
     let retention = layout.map_or(log.settings.retention, |layout| layout.retention);
     let threshold = SystemTime::now()
         .checked_sub(retention / 2)
@@ -99,7 +99,7 @@ async fn measure_lag(log: &KafkaLog, name: &Arc<str>, count: i32) -> Result<[i64
 
     let [undelivered, _, expired] = totals;
     if let Some(topic) = topic.filter(|_| undelivered == expired) {
-        lock(&topic.state).drained_at = Some(fetched);
+        topic.state.lock().drained_at = Some(fetched);
     }
     Ok(totals)
 }

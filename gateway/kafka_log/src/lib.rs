@@ -28,11 +28,5 @@ mod topic;
 mod window;
 mod writer;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use log::KafkaLog;
 pub use settings::{KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use engine::{
 };
 use futures::future::BoxFuture;
 use kafka::{ClusterClient, KafkaError, producer::Producer};
+use parking_lot::Mutex;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::{Instant, sleep},
@@ -21,8 +22,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    KafkaLogSettings, cursor::QueueHash, endpoints, lag, lock, reader::TopicReader,
-    topic::LogTopic, writer,
+    KafkaLogSettings, cursor::QueueHash, endpoints, lag, reader::TopicReader, topic::LogTopic,
+    writer,
 };
 
 /// How often the readers are compared with the running destinations.
@@ -138,12 +139,12 @@ impl KafkaLog {
         let (destination, name) = match &endpoint {
             Some((list, index)) => (
                 list[*index].name.as_str(),
-                lock(&self.endpoint_topics).get(list)?[*index].clone(),
+                self.endpoint_topics.lock().get(list)?[*index].clone(),
             ),
             None => (destination, self.settings.topic_of(destination)),
         };
 
-        let mut topics = lock(&self.topics);
+        let mut topics = self.topics.lock();
         let topic = topics.entry(name).or_insert_with_key(|topic| {
             tracing::info!(%destination, %topic, "queuing the destination's data in Kafka");
             Arc::new(LogTopic::new(self, topic, is_sampler(destination)))
@@ -172,7 +173,7 @@ impl KafkaLog {
         let (owner, key) = QueueKey::parse(queue)
             .filter(|_| QueueLocation::from_queue_name(queue) == QueueLocation::First)?;
         Some((
-            lock(&self.sources).get(owner)?.clone(),
+            self.sources.lock().get(owner)?.clone(),
             QueueHash::from_key(&key),
         ))
     }
@@ -189,13 +190,13 @@ impl KafkaLog {
 
             let mut failure = None;
             for list in &running {
-                if lock(&self.endpoint_topics).contains_key(list) {
+                if self.endpoint_topics.lock().contains_key(list) {
                     continue;
                 }
                 match endpoints::resolve_topics(self, list).await {
                     Ok(topics) => {
                         // A list that returns after this one must be paired with it.
-                        let mut known = lock(&self.endpoint_topics);
+                        let mut known = self.endpoint_topics.lock();
                         known.retain(|other, _| {
                             running.contains(other)
                                 || component_of(&other[0].name) != component_of(&list[0].name)
@@ -203,26 +204,26 @@ impl KafkaLog {
                         known.insert(list.clone(), topics);
                     }
                     Err(error) => {
-                        *lock(&self.endpoints_error) = Some(error.clone());
+                        *self.endpoints_error.lock() = Some(error.clone());
                         failure = Some(error);
                     }
                 }
             }
 
-            *lock(&self.endpoints_error) = failure;
+            *self.endpoints_error.lock() = failure;
             sleep(RECONCILE_INTERVAL).await;
         }
     }
 
     /// A failure that belongs to no running reader.
     fn failure(&self) -> Option<String> {
-        if let Some(error) = &*lock(&self.endpoints_error) {
+        if let Some(error) = &*self.endpoints_error.lock() {
             return Some(format!(
                 "Kafka topic {:?}: {error}",
                 self.settings.endpoints_topic()
             ));
         }
-        lock(&self.unread_topics).first().map(|topic| {
+        self.unread_topics.lock().first().map(|topic| {
             format!(
                 "Kafka topic {topic:?} has a backlog that no node reads; restore its destination, \
                  assign it to another one in `topics`, or delete it"
@@ -267,7 +268,7 @@ impl KafkaLog {
     ) {
         while tasks.try_join_next().is_some() {}
         readers.retain(|_, reader| !reader.task.is_finished());
-        lock(&self.sources).retain(|destination, topic| {
+        self.sources.lock().retain(|destination, topic| {
             readers
                 .get(&topic.name)
                 .is_some_and(|reader| reader.destination == *destination)
@@ -288,7 +289,7 @@ impl KafkaLog {
             };
             if let Some(reader) = readers.get(&topic.name) {
                 if reader.destination == destination {
-                    lock(&self.sources).insert(destination, topic);
+                    self.sources.lock().insert(destination, topic);
                 } else if self
                     .topic_of(&reader.destination)
                     .is_none_or(|other| other.name != topic.name)
@@ -331,7 +332,7 @@ impl SharedLog for KafkaLog {
         QueueKey::parse(queue).is_some_and(|(owner, _)| {
             let stays_local = || {
                 self.topic_of(owner)
-                    .is_some_and(|topic| lock(&topic.state).stays_local)
+                    .is_some_and(|topic| topic.state.lock().stays_local)
             };
             family_of(owner).is_some() && !(is_sampler(owner) && stays_local())
         })
@@ -348,19 +349,19 @@ impl SharedLog for KafkaLog {
     }
 
     fn is_drained(&self, component: &str, since: Instant) -> bool {
-        let sources = lock(&self.sources);
+        let sources = self.sources.lock();
         let mut topics = sources
             .iter()
             .filter(|(destination, _)| component_of(destination) == component);
         topics.all(|(_, topic)| {
-            let state = lock(&topic.state);
+            let state = topic.state.lock();
             !state.exists || state.drained_at > Some(since)
         })
     }
 
     fn readers(&self, component: &str) -> Option<usize> {
-        let topic = lock(&self.sources).get(component)?.clone();
-        let partitions = lock(&topic.state).layout?.partitions.get() as usize;
+        let topic = self.sources.lock().get(component)?.clone();
+        let partitions = topic.state.lock().layout?.partitions.get() as usize;
         let owned = topic.window.assignment().partitions.len();
         (partitions + owned / 2)
             .checked_div(owned)
@@ -368,8 +369,8 @@ impl SharedLog for KafkaLog {
     }
 
     fn retention(&self, destination: &str) -> Option<Duration> {
-        let topic = lock(&self.sources).get(destination)?.clone();
-        let layout = lock(&topic.state).layout?;
+        let topic = self.sources.lock().get(destination)?.clone();
+        let layout = topic.state.lock().layout?;
         Some(layout.retention)
     }
 }

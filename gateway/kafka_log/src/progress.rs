@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use crate::{
     cursor::PartitionCursor,
     envelope::Envelope,
-    lock,
     order::{GroupProgress, MessageTime, PartitionFronts, WAIT_MAX},
     reader::{BACKOFF, TopicReader},
 };
@@ -113,7 +112,7 @@ impl ProgressPoller<'_> {
             self.partitions = ids.collect();
             self.generation = Some(generation);
             // New partitions cause a rebalance, so all writers start to use them at about the same time.
-            if let Some(layout) = &mut lock(&self.reader.topic.state).layout {
+            if let Some(layout) = &mut self.reader.topic.state.lock().layout {
                 layout.partitions =
                     NonZeroU32::new(replicas.len() as u32).unwrap_or(layout.partitions);
             }

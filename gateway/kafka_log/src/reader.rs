@@ -27,7 +27,6 @@ use crate::{
     KafkaLog, copies,
     cursor::{QueueHash, ReadPass},
     envelope::{Envelope, EnvelopeError},
-    lock,
     order::{MessageTime, is_ordered},
     progress,
     topic::LogTopic,
@@ -69,7 +68,7 @@ pub(crate) struct TopicReader {
     pub(crate) family: PayloadFamily,
     pub(crate) stop: CancellationToken,
     /// When it last received an assignment.
-    assigned_at: std::sync::Mutex<Option<Instant>>,
+    assigned_at: parking_lot::Mutex<Option<Instant>>,
     /// Held from selecting records until they are in the WAL, which keeps them in order.
     copying: Mutex<LeftoverCopies>,
 }
@@ -161,7 +160,7 @@ impl TopicReader {
         stop.run_until_cancelled(self.topic.until_checked(&self.log))
             .await;
         while !stop.is_cancelled() {
-            let exists = lock(&self.topic.state).exists;
+            let exists = self.topic.state.lock().exists;
             if exists {
                 Box::pin(self.run_member()).await;
             }
@@ -172,7 +171,7 @@ impl TopicReader {
     async fn run_member(&self) {
         let topic = &self.topic.name;
         self.topic.window.clear();
-        *lock(&self.assigned_at) = None;
+        *self.assigned_at.lock() = None;
         *self.copying.lock().await = LeftoverCopies::find(self).await.unwrap_or_else(|error| {
             tracing::warn!(topic, "failed to find local copies of Kafka messages, which may be delivered twice: {error}");
             LeftoverCopies::default()
@@ -209,7 +208,7 @@ impl TopicReader {
     }
 
     async fn until_joined(&self) {
-        while lock(&self.assigned_at).is_none() {
+        while self.assigned_at.lock().is_none() {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -467,7 +466,7 @@ impl TopicReader {
     }
 
     fn report(&self, error: Option<String>) {
-        lock(&self.topic.state).read_error = error;
+        self.topic.state.lock().read_error = error;
     }
 }
 
@@ -476,7 +475,7 @@ impl RecordHandler for TopicReader {
         let topic = self.topic.name.as_str();
         let partitions = partitions.len();
         tracing::info!(topic, partitions, "Kafka partitions assigned");
-        *lock(&self.assigned_at) = Some(Instant::now());
+        *self.assigned_at.lock() = Some(Instant::now());
         self.report(None);
     }
 
@@ -521,7 +520,10 @@ impl RecordHandler for TopicReader {
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
-        let deadline = lock(&self.assigned_at).map(|assigned_at| assigned_at + PREPARE_TIMEOUT);
+        let deadline = self
+            .assigned_at
+            .lock()
+            .map(|assigned_at| assigned_at + PREPARE_TIMEOUT);
         while Some(Instant::now()) < deadline && self.topic.window.is_preparing() {
             sleep(POLL_INTERVAL / 10).await;
         }

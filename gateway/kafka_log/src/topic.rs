@@ -1,20 +1,16 @@
 //! Creates a destination's topic, and checks that it can keep acknowledged data.
 
-use std::{
-    collections::BTreeMap,
-    num::NonZeroU32,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc, time::Duration};
 
 use kafka::{KafkaError, admin::TopicAdmin};
+use parking_lot::Mutex;
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep},
 };
 use xxhash_rust::xxh64::xxh64;
 
-use crate::{KafkaLog, MESSAGE_BYTES_MIN, lock, metrics::TopicCounters, window::QueueWindow};
+use crate::{KafkaLog, MESSAGE_BYTES_MIN, metrics::TopicCounters, window::QueueWindow};
 
 /// How often a working topic is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -110,7 +106,7 @@ impl LogTopic {
 
     /// The current failure, as a message for the block's health.
     pub(crate) fn failure(&self) -> Option<String> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let error = state.check_error.as_ref().map(ToString::to_string);
         let error = error.or_else(|| state.write_error.as_ref().map(ToString::to_string));
         let error = error.or_else(|| state.read_error.clone());
@@ -132,7 +128,7 @@ impl LogTopic {
         loop {
             sleep(RETRY_INTERVAL).await;
             let is_failing = {
-                let state = lock(&self.state);
+                let state = self.state.lock();
                 state.check_error.is_some() || state.write_error.is_some()
             };
             if is_failing || checked.elapsed() >= CHECK_INTERVAL {
@@ -144,7 +140,7 @@ impl LogTopic {
 
     async fn check(&self, log: &KafkaLog) {
         let result = self.refresh_layout(log).await;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match &result {
             Ok(()) => state.write_error = None,
             Err(TopicError::Setting { .. }) => state.layout = None,
@@ -187,7 +183,7 @@ impl LogTopic {
             has_size_limit: false,
             min_insync_replicas: settings.min_insync_replicas.into(),
         };
-        lock(&self.state).exists = true;
+        self.state.lock().exists = true;
         if settings.manages_topics {
             let admin = TopicAdmin::start(&settings.cluster)?;
             layout = layout.with_config(&admin.config(name).await?)?;
@@ -198,7 +194,7 @@ impl LogTopic {
             at_least("the replication factor", partition.all.len(), required)?;
         }
 
-        let previous = lock(&self.state).layout.replace(layout);
+        let previous = self.state.lock().layout.replace(layout);
         if layout.has_size_limit && previous != Some(layout) {
             tracing::warn!(
                 topic = name,

@@ -6,7 +6,7 @@ mod queued;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
-    sync::{Mutex, MutexGuard, Weak},
+    sync::Weak,
     time::Duration,
 };
 
@@ -16,6 +16,7 @@ use kafka::{
     PartitionId,
     consumer::{DeliveryWindow, OffsetCommit},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use self::{
@@ -27,7 +28,6 @@ use crate::{
     copies::{self, CopyOrigin},
     cursor::{QueueHash, ReadPass},
     envelope::Envelope,
-    lock,
     order::{GroupOrder, LEAD_MAX, MessageTime, RESUME_LEAD},
 };
 
@@ -125,11 +125,11 @@ impl QueueWindow {
 
     /// Forgets the state of a previous reader, which may have stopped in the middle of a batch.
     pub(crate) fn clear(&self) {
-        *lock(&self.state) = WindowState::default();
+        *self.state.lock() = WindowState::default();
     }
 
     pub(crate) fn assignment(&self) -> PartitionAssignment {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         PartitionAssignment {
             generation: state.order.generation,
             partitions: state.partitions.keys().map(|id| id.number).collect(),
@@ -138,14 +138,14 @@ impl QueueWindow {
 
     /// Records that the parked records of an assignment are in the local queues.
     pub(crate) fn set_restored(&self, assignment: &PartitionAssignment) {
-        for assigned in lock(&self.state).partitions.values_mut() {
+        for assigned in self.state.lock().partitions.values_mut() {
             assigned.is_restored |= assigned.generation <= assignment.generation;
         }
     }
 
     /// Whether messages would be deferred only because the assignment is new.
     pub(crate) fn is_preparing(&self) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.order.changed_at.is_some() && state.order.progress.is_none()
             || state
                 .partitions
@@ -234,7 +234,7 @@ impl QueueWindow {
         queue: wal::Queue,
         position: Option<wal::Position>,
     ) {
-        if let Some(queued) = lock(&self.state).queues.get_mut(&QueueHash::from_key(key)) {
+        if let Some(queued) = self.state.lock().queues.get_mut(&QueueHash::from_key(key)) {
             let next = queued
                 .messages
                 .partition_point(|message| message.end.is_some());
@@ -270,7 +270,7 @@ impl QueueWindow {
                 .into_iter()
                 .map(|(position, origin)| (origin.tag, position))
                 .collect();
-            if let Some(queued) = lock(&self.state).queues.get_mut(&hash) {
+            if let Some(queued) = self.state.lock().queues.get_mut(&hash) {
                 queued.located_end = end;
                 queued.retain(|message| {
                     message.position = message
@@ -343,7 +343,7 @@ impl QueueWindow {
     /// Stops waiting for messages that cannot arrive. `start` and `end` are the ends of the
     /// partition, fetched after `fetched`.
     pub(crate) fn expire(&self, partition: &PartitionId, fetched: Instant, start: i64, end: i64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let Some(assigned) = state.partitions.get_mut(partition) else {
             return;
         };
@@ -387,7 +387,7 @@ impl QueueWindow {
     }
 
     pub(crate) fn publish(&self, checkpoint: WindowCheckpoint) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for (id, commit) in checkpoint.commits {
             if let Some(assigned) = state.partitions.get_mut(&id)
                 && assigned.generation <= checkpoint.generation
@@ -420,7 +420,7 @@ impl QueueWindow {
     }
 
     fn undelivered(&self) -> MutexGuard<'_, WindowState> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.queues.retain(|_, queued| {
             queued.remove_passed();
             !queued.is_unused()
@@ -436,7 +436,7 @@ impl DeliveryWindow for QueueWindow {
     }
 
     fn open(&self, partition: &PartitionId, commit: &OffsetCommit) -> i64 {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.order.record_change();
         let assigned = AssignedPartition::new(commit, state.order.generation);
         let head = assigned.cursor.head;
@@ -468,7 +468,7 @@ impl DeliveryWindow for QueueWindow {
     }
 
     fn commits(&self) -> BTreeMap<PartitionId, OffsetCommit> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state
             .partitions
             .iter()

@@ -17,7 +17,6 @@ use crate::{
     KafkaLog, KafkaLogSettings,
     copies::CopyOrigin,
     envelope::Envelope,
-    lock,
     log::family_of,
     order::is_ordered,
     topic::{LogTopic, TopicError, TopicLayout},
@@ -74,7 +73,7 @@ impl KafkaLog {
         let Some(topic) = self.topic_of(destination) else {
             return true;
         };
-        let state = lock(&topic.state);
+        let state = topic.state.lock();
         state.layout.is_none() || state.write_error.is_some()
     }
 
@@ -115,7 +114,7 @@ impl KafkaLog {
                 return true;
             };
             let Some(family) = family_of(owner) else {
-                if lock(&self.local_components).insert(owner.to_owned()) {
+                if self.local_components.lock().insert(owner.to_owned()) {
                     tracing::warn!(
                         component = owner,
                         "this component holds data in the local WAL, which kafka_log does not replicate"
@@ -138,7 +137,7 @@ impl KafkaLog {
             .wait_for_topic(destination)
             .await
             .ok_or_else(kafka_unavailable)?;
-        if lock(&topic.state).stays_local {
+        if topic.state.lock().stays_local {
             return Ok(false);
         }
 
@@ -168,7 +167,7 @@ impl KafkaLog {
             }
         }
         let result = self.producer.write(&[(topic.name.clone(), messages)]).await;
-        lock(&topic.state).write_error = result.clone().err();
+        topic.state.lock().write_error = result.clone().err();
         result.map_err(|error| unavailable(error.into()))?;
         topic.counters.written.inc_by(items);
         Ok(true)
@@ -184,7 +183,7 @@ impl KafkaLog {
                 return Some(topic);
             }
             if Instant::now() >= deadline
-                || self.settings.falls_back && lock(&self.endpoints_error).is_some()
+                || self.settings.falls_back && self.endpoints_error.lock().is_some()
             {
                 return None;
             }
@@ -193,7 +192,7 @@ impl KafkaLog {
     }
 
     fn writable_layout(&self, topic: &LogTopic) -> Result<TopicLayout, TopicError> {
-        let state = lock(&topic.state);
+        let state = topic.state.lock();
         match (&state.write_error, state.layout) {
             // Clients must not wait for the timeout on every request during an outage.
             (Some(error), _) if self.settings.falls_back => Err(error.clone().into()),

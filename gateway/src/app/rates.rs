@@ -1,10 +1,8 @@
 //! The input rate of each component, averaged over whole scrape intervals.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
+use parking_lot::Mutex;
 use ui::TimeSeries;
 
 use crate::{batch::Signal, ledger::INTERVAL};
@@ -25,7 +23,7 @@ pub(super) struct ComponentRates(Mutex<HashMap<Arc<str>, BySignal<Vec<u64>>>>);
 impl ComponentRates {
     /// Adds a reading; call it every [`INTERVAL`]. Components that are not listed are removed.
     pub(super) fn record(&self, counters: impl Iterator<Item = (Arc<str>, BySignal<u64>)>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let mut before = std::mem::take(&mut *known);
         for (id, items) in counters {
             let mut history = before.remove(&id).unwrap_or_default();
@@ -44,7 +42,7 @@ impl ComponentRates {
 
     /// Returns a component's items per second.
     pub(super) fn for_component(&self, id: &str) -> BySignal<f64> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let rate = |readings: &Vec<u64>| {
             TimeSeries::rate(
                 readings,

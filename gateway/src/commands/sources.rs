@@ -5,16 +5,14 @@ use std::{
     fs,
     io::Read,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use ::convert::{
     CollectorOptions, ConversionResult, Diagnostic, DiagnosticLevel, Format, MissingValues,
     ValueProviders,
 };
+use parking_lot::Mutex;
 use syntax::SourceFile;
 
 use super::{CommandError, collector_sources};
@@ -259,7 +257,7 @@ impl ConfigSources {
     }
 
     fn read_once(&self, input: impl Read) -> Result<SourceFile, CommandError> {
-        let mut cached = self.input.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.input.lock();
         if let Some(file) = &*cached {
             return Ok(file.clone());
         }

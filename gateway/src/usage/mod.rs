@@ -9,12 +9,9 @@ mod distinct;
 mod rule;
 mod window;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
 pub use aggregation::{AggregationProposal, FamilySavings, LabelSavings};
@@ -112,7 +109,7 @@ impl UsageTracker {
     /// Scales a sample to everything that its destination received since the previous sample. Items
     /// of a signal that is missing from the sample carry over to the next round.
     pub fn reckon(&self, destination: &Arc<str>, received: Items, sample: &UsageSample) {
-        let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reckoned = self.reckoned.lock();
         let before = reckoned.entry(destination.clone()).or_default();
         let mut weights = [0.0; Signal::ALL.len()];
         for (signal, weight) in weights.iter_mut().enumerate() {
@@ -124,7 +121,7 @@ impl UsageTracker {
             }
         }
         drop(reckoned);
-        let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hour = self.hour.lock();
         hour.rotate();
         for (key, sum) in &sample.sums {
             let weight = weights[key.signal as usize];
@@ -136,8 +133,7 @@ impl UsageTracker {
 
     /// Drops the state of destinations that no longer exist.
     pub fn retain(&self, exists: impl Fn(&str) -> bool) {
-        let reckoned = self.reckoned.lock();
-        let mut reckoned = reckoned.unwrap_or_else(PoisonError::into_inner);
+        let mut reckoned = self.reckoned.lock();
         reckoned.retain(|id, _| exists(id));
     }
 
@@ -148,7 +144,7 @@ impl UsageTracker {
 
     /// Returns the totals for the last `range`, rounded up to whole buckets.
     pub fn totals_within(&self, range: Duration) -> UsageTotals {
-        let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hour = self.hour.lock();
         hour.rotate();
         hour.totals(range)
     }

@@ -1,9 +1,6 @@
 //! An in-process gateway with its admin server, and a minimal HTTP client.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use corten::{
     admin,
@@ -18,6 +15,7 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
+use parking_lot::Mutex;
 use syntax::SourceFile;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -47,12 +45,7 @@ impl Gateway {
         services.keep_in(folder.path().to_owned());
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();
-        let read = move || {
-            Ok(vec![SourceFile::new(
-                "test.alloy",
-                &*sources.lock().unwrap(),
-            )])
-        };
+        let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);
         let app = Arc::new(App::new(services, Stability::Experimental, Box::new(read)));
         let anywhere = ListenAddress::new("tcp", "127.0.0.1:0").unwrap();
         let listener = app.services().listeners().open(&anywhere).await.unwrap();
@@ -105,7 +98,7 @@ impl Gateway {
 
     /// Reloads with this configuration.
     pub(crate) async fn load(&self, text: &str) -> Result<(), String> {
-        *self.text.lock().unwrap() = text.to_owned();
+        *self.text.lock() = text.to_owned();
         self.app.load().await.map_err(|error| error.to_string())
     }
 

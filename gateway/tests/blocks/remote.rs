@@ -1,6 +1,6 @@
 //! The `remotecfg` block against a mock server.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{
     Router,
@@ -14,6 +14,7 @@ use config::remotecfg::messages::{
     ConfigStatus, GetConfigRequest, GetConfigResponse, RegisterCollectorRequest,
     UnregisterCollectorRequest,
 };
+use parking_lot::Mutex;
 use prost::Message;
 use test_support::{TIMEOUT, free_address};
 use tokio::{net::TcpListener, task::JoinHandle, time::Duration};
@@ -71,11 +72,11 @@ impl MockServer {
     }
 
     fn mood(&self, mood: ResponseMode) {
-        self.said.lock().unwrap().mood = mood;
+        self.said.lock().mood = mood;
     }
 
     fn set_content(&self, content: &str) {
-        let mut said = self.said.lock().unwrap();
+        let mut said = self.said.lock();
         said.content = content.to_owned();
         said.hash = format!("hash of {content}");
         said.asked.clear();
@@ -85,7 +86,7 @@ impl MockServer {
     async fn told(&self, status: ConfigStatus) -> String {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let found = self.said.lock().unwrap().asked.iter().find_map(|request| {
+            let found = self.said.lock().asked.iter().find_map(|request| {
                 let told = request.remote_config_status.as_ref()?;
                 (told.status() == status).then(|| told.error_message.clone())
             });
@@ -117,7 +118,7 @@ async fn answer(
     }
     assert_eq!(headers[header::CONTENT_TYPE], "application/proto");
     assert_eq!(headers["connect-protocol-version"], "1");
-    let mood = said.lock().unwrap().mood;
+    let mood = said.lock().mood;
     let proto = [(header::CONTENT_TYPE, "application/proto")];
     match mood {
         ResponseMode::Good => {}
@@ -126,7 +127,7 @@ async fn answer(
         ResponseMode::Garbled => return (proto, vec![0xff; 100]).into_response(),
         ResponseMode::Page => return "<html>".into_response(),
     }
-    let mut said = said.lock().unwrap();
+    let mut said = said.lock();
     let answer = match method.as_str() {
         "RegisterCollector" => {
             said.registered
@@ -219,7 +220,7 @@ async fn remote_configuration_runs_alongside_local_one() {
     server.told(ConfigStatus::Applied).await;
     send_log(receiver, "hello").await;
     {
-        let said = server.said.lock().unwrap();
+        let said = server.said.lock();
         let registered = &said.registered[0];
         assert_eq!((&*registered.id, &*registered.name), ("gateway-1", "first"));
         let attributes = &registered.local_attributes;
@@ -289,7 +290,7 @@ async fn remote_configuration_runs_alongside_local_one() {
         .unwrap();
     shows(&gateway, BLOCK, "who are you?").await;
     send_log(receiver, "still there").await;
-    let left = server.said.lock().unwrap().left.clone();
+    let left = server.said.lock().left.clone();
     assert!(left.is_empty(), "a reload must not unregister");
 
     // Removing the block stops the remote components.
@@ -316,7 +317,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
         let said = server.said.clone();
         async move {
             let deadline = tokio::time::Instant::now() + TIMEOUT;
-            while said.lock().unwrap().left.len() < times {
+            while said.lock().left.len() < times {
                 assert!(
                     tokio::time::Instant::now() < deadline,
                     "the gateway did not unregister"
@@ -331,7 +332,7 @@ async fn unregisters_on_block_removal_and_shutdown() {
     server.told(ConfigStatus::Applied).await;
     gateway.app.drain().await;
     left(2).await;
-    assert_eq!(server.said.lock().unwrap().left, ["gateway-1", "gateway-1"]);
+    assert_eq!(server.said.lock().left, ["gateway-1", "gateway-1"]);
 }
 
 #[tokio::test]

@@ -1,12 +1,13 @@
 //! The servers from which `faro.receiver` downloads the scripts that clients name.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{
     Router,
     response::{IntoResponse, Redirect},
 };
 use http::{Method, Uri};
+use parking_lot::Mutex;
 use serde_json::json;
 use test_support::{Gateway, free_port, http_request};
 use tokio::net::TcpListener;
@@ -18,7 +19,7 @@ async fn loopback_is_reached_only_under_a_configured_name() {
     let requested = Arc::new(Mutex::new(Vec::new()));
     let paths = requested.clone();
     let scripts = Router::new().fallback(move |uri: Uri| async move {
-        paths.lock().unwrap().push(uri.path().to_owned());
+        paths.lock().push(uri.path().to_owned());
         uri.query().map_or_else(
             || "a()".into_response(),
             |target| Redirect::to(target).into_response(),
@@ -64,10 +65,6 @@ async fn loopback_is_reached_only_under_a_configured_name() {
         .unwrap();
 
         assert_eq!(status, 202);
-        assert_eq!(
-            std::mem::take(&mut *requested.lock().unwrap()),
-            expected,
-            "{url}"
-        );
+        assert_eq!(std::mem::take(&mut *requested.lock()), expected, "{url}");
     }
 }

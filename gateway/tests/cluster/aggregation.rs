@@ -1,14 +1,11 @@
 //! Aggregated totals continue through a crash of a single node, a join and a leave.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use axum::{Router, body::Bytes, http::Method, routing::post};
 use jiff::Timestamp;
 use loadtest::ports;
+use parking_lot::Mutex;
 use protos::prometheus::{self, LabelSet, SeriesWriter};
 use test_support::{TIMEOUT, http_request, until};
 use tokio::net::TcpListener;
@@ -57,7 +54,7 @@ async fn start_backend(address: SocketAddr) -> StoredSeries {
     let shared = stored.clone();
     let receive = move |body: Bytes| async move {
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
-        let mut stored = shared.lock().unwrap();
+        let mut stored = shared.lock();
         for series in prometheus::series(&body) {
             let samples = series
                 .samples()
@@ -115,7 +112,7 @@ async fn send(address: SocketAddr, increase: u32) {
 async fn until_totals(stored: &StoredSeries, increase: u32) {
     let total = f64::from(PODS * increase);
     until(&format!("all totals are {total}"), async || {
-        let stored = stored.lock().unwrap();
+        let stored = stored.lock();
         stored.len() == ROUTES
             && stored
                 .values()
@@ -169,7 +166,6 @@ async fn aggregated_totals_continue_through_a_crash_a_join_and_a_leave() {
     assert!(
         stored
             .lock()
-            .unwrap()
             .values()
             .all(|samples| samples.values().is_sorted())
     );

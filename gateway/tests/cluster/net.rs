@@ -5,11 +5,12 @@ use std::{
     collections::{HashMap, HashSet},
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use test_support::until;
 use tokio::{net::UdpSocket, task::JoinSet};
 
@@ -48,7 +49,7 @@ impl ProxyNetwork {
 
     /// Blocks traffic in one direction.
     pub(crate) fn cut(&self, from: &[usize], to: &[usize]) {
-        let mut cut = self.links.cut.lock().unwrap();
+        let mut cut = self.links.cut.lock();
         for (from, to) in from
             .iter()
             .flat_map(|from| to.iter().map(move |to| (*from, *to)))
@@ -59,7 +60,7 @@ impl ProxyNetwork {
 
     /// Unblocks all traffic, and returns the number of dropped datagrams.
     pub(crate) fn heal(&self) -> u64 {
-        self.links.cut.lock().unwrap().clear();
+        self.links.cut.lock().clear();
         self.links.delivered.store(0, Ordering::Relaxed);
         self.links.dropped.swap(0, Ordering::Relaxed)
     }
@@ -87,7 +88,7 @@ struct LinkTable {
 
 impl LinkTable {
     async fn pass(&self, through: &UdpSocket, datagram: &[u8], from: SocketAddr, to: SocketAddr) {
-        let is_cut = self.cut.lock().unwrap().contains(&(from, to));
+        let is_cut = self.cut.lock().contains(&(from, to));
         if datagram.len() > PASSED_BYTES_MAX {
             return;
         }

@@ -1,10 +1,6 @@
 //! Remote write and Loki pushes behind a load balancer keep their order through a backend outage.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
@@ -14,6 +10,7 @@ use axum::{
     routing::post,
 };
 use loadtest::ports;
+use parking_lot::Mutex;
 use protos::prometheus::{self, LabelSet, SeriesWriter};
 use serde_json::{Value, json};
 use test_support::{TIMEOUT, corten, until};
@@ -104,7 +101,7 @@ impl OrderedBackend {
 
     async fn write(State(backend): State<Self>, body: Bytes) -> StatusCode {
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
-        backend.0.lock().unwrap().metric_requests += 1;
+        backend.0.lock().metric_requests += 1;
         backend.store(prometheus::series(&body).flat_map(|series| {
             let item = move |time| (series.labels().to_string(), time);
             series.samples().map(|sample| sample.timestamp).map(item)
@@ -113,7 +110,7 @@ impl OrderedBackend {
 
     async fn push(State(backend): State<Self>, body: Bytes) -> StatusCode {
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
-        backend.0.lock().unwrap().log_requests += 1;
+        backend.0.lock().log_requests += 1;
         backend.store(protos::loki::streams(&body).flat_map(|stream| {
             let item = move |time| (String::from_utf8_lossy(stream.labels()).into_owned(), time);
             stream
@@ -124,7 +121,7 @@ impl OrderedBackend {
     }
 
     fn store(&self, items: impl Iterator<Item = (String, i64)>) -> StatusCode {
-        let mut stored = self.0.lock().unwrap();
+        let mut stored = self.0.lock();
         if !stored.is_up {
             // A 503 would cause probes, which may overtake log lines as far as Loki allows.
             return StatusCode::TOO_MANY_REQUESTS;
@@ -139,7 +136,7 @@ impl OrderedBackend {
     }
 
     fn items(&self) -> usize {
-        let stored = self.0.lock().unwrap();
+        let stored = self.0.lock();
         stored.timestamps.values().map(Vec::len).sum()
     }
 }
@@ -215,7 +212,7 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     for round in 0..ROUNDS {
         assert_eq!(send(ports[round % NODES], time(round)).await, [204; 2]);
     }
-    backend.0.lock().unwrap().is_up = true;
+    backend.0.lock().is_up = true;
     until("the backend has stored every item", async || {
         backend.items() == 2 * SERIES * ROUNDS
     })
@@ -297,7 +294,7 @@ async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
     send_round(3).await;
     // A request that was built before the adoption must fail before the backend recovers.
     let requests = || {
-        let stored = backend.0.lock().unwrap();
+        let stored = backend.0.lock();
         (stored.metric_requests, stored.log_requests)
     };
     let (metrics_before, logs_before) = requests();
@@ -306,7 +303,7 @@ async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
         metrics >= metrics_before + 5 && logs >= logs_before + 5
     })
     .await;
-    backend.0.lock().unwrap().is_up = true;
+    backend.0.lock().is_up = true;
     until("the backend has stored every item", async || {
         backend.items() == 2 * SERIES * 4
     })
@@ -336,9 +333,9 @@ async fn resumed_node_acknowledges_samples_only_after_it_has_rejoined() {
     assert_eq!(nodes[0].metric("corten_cluster_ring_members").await, 2.0);
     send_round(0, 2).await;
 
-    backend.0.lock().unwrap().is_up = true;
+    backend.0.lock().is_up = true;
     until("the backend has stored every sample", async || {
-        let stored = backend.0.lock().unwrap();
+        let stored = backend.0.lock();
         let series = stored.timestamps.iter();
         let complete = series.filter(|(labels, times)| labels.contains("pod") && times.len() == 3);
         complete.count() == SERIES

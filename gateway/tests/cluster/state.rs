@@ -1,10 +1,6 @@
 //! Temporality state and unpaired spans follow their keys when nodes join and leave.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use axum::{Router, body::Bytes, routing::post};
 use jiff::Timestamp;
@@ -13,6 +9,7 @@ use loadtest::{
     client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
     ports,
 };
+use parking_lot::Mutex;
 use protos::otlp::{
     ExportMetricsServiceRequest, ExportTraceServiceRequest, Message,
     common::v1::{AnyValue, KeyValue, any_value},
@@ -106,7 +103,7 @@ fn record_sum(totals: &Totals, metric: Metric) {
         return;
     };
 
-    let mut totals = totals.lock().unwrap();
+    let mut totals = totals.lock();
     for point in sum.data_points {
         let attributes = point
             .attributes
@@ -121,7 +118,7 @@ fn record_sum(totals: &Totals, metric: Metric) {
 }
 
 fn values_of(totals: &Totals, metric: &str) -> Vec<i64> {
-    let totals = totals.lock().unwrap();
+    let totals = totals.lock();
     let series = totals.iter().filter(|((name, _), _)| name == metric);
     series.map(|(_, total)| *total).collect()
 }

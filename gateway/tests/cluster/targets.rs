@@ -1,9 +1,6 @@
 //! Scrape targets that record which node scraped them.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
@@ -11,6 +8,7 @@ use axum::{
     http::{HeaderMap, header::AUTHORIZATION},
     routing::get,
 };
+use parking_lot::Mutex;
 
 /// Several targets on one port, each with its own path.
 pub(crate) struct MockTargets {
@@ -49,14 +47,12 @@ impl MockTargets {
                  \"number\" = \"{number}\"}},\n"
             )
         };
-        (0..self.targets.lock().unwrap().len())
-            .map(target)
-            .collect()
+        (0..self.targets.lock().len()).map(target).collect()
     }
 
     /// The nodes that scraped each target since the last reset, in order.
     pub(crate) fn scrapers(&self) -> Vec<Vec<String>> {
-        let targets = self.targets.lock().unwrap();
+        let targets = self.targets.lock();
         targets
             .iter()
             .map(|target| target.scrapers.clone())
@@ -64,19 +60,19 @@ impl MockTargets {
     }
 
     pub(crate) fn reset_scrapers(&self) {
-        for target in self.targets.lock().unwrap().iter_mut() {
+        for target in self.targets.lock().iter_mut() {
             target.scrapers.clear();
         }
     }
 
     /// Adds series to one target.
     pub(crate) fn grow(&self, number: usize, series: u64) {
-        self.targets.lock().unwrap()[number].extra_series = series;
+        self.targets.lock()[number].extra_series = series;
     }
 
     /// Removes the series `passing` from all targets.
     pub(crate) fn end_passing(&self) {
-        for target in self.targets.lock().unwrap().iter_mut() {
+        for target in self.targets.lock().iter_mut() {
             target.has_removed_passing = true;
         }
     }
@@ -87,7 +83,7 @@ async fn respond(
     Path(number): Path<usize>,
     headers: HeaderMap,
 ) -> String {
-    let target = &mut targets.lock().unwrap()[number];
+    let target = &mut targets.lock()[number];
     let scraper = headers[AUTHORIZATION].to_str().unwrap();
     target.scrapers.push(scraper.to_owned());
     let count = target.scrapers.len();

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use loadtest::{
     client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome},
     ports,
 };
+use parking_lot::Mutex;
 use protos::otlp::{
     ExportTraceServiceRequest, Message,
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status},
@@ -100,7 +101,7 @@ pub(crate) async fn backend(address: SocketAddr, tasks: &mut JoinSet<()>) -> Arr
                 .resource_spans
                 .into_iter()
                 .flat_map(|resource| resource.scope_spans);
-            let mut arrived = arrived.lock().unwrap();
+            let mut arrived = arrived.lock();
             for span in scopes.flat_map(|scope| scope.spans) {
                 let trace = u64::from_be_bytes(span.trace_id[8..].try_into().unwrap());
                 let number = u64::from_be_bytes(span.span_id.try_into().unwrap());
@@ -226,7 +227,7 @@ async fn sampled_traces_stay_complete_through_membership_changes() {
 
     let sampled = |trace: &u64| trace.is_multiple_of(ERRORS);
     let missing = || {
-        let arrived = arrived.lock().unwrap();
+        let arrived = arrived.lock();
         let is_whole = |trace: &u64| {
             arrived
                 .get(trace)
@@ -241,7 +242,7 @@ async fn sampled_traces_stay_complete_through_membership_changes() {
         missing().is_empty()
     })
     .await;
-    let arrived = arrived.lock().unwrap();
+    let arrived = arrived.lock();
     let unexpected: Vec<&u64> = arrived.keys().filter(|trace| !sampled(trace)).collect();
     assert_eq!(
         unexpected,

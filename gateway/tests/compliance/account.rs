@@ -4,7 +4,7 @@
 use std::{
     mem::{Discriminant, discriminant},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -19,6 +19,7 @@ use corten::{
     delivery::Intake,
     graph::ComponentContext,
 };
+use parking_lot::Mutex;
 use protos::{
     Budget, Signal, count_items, json,
     prometheus::{LabelSet, SeriesWriter},
@@ -47,7 +48,7 @@ impl Consumer for MockSink {
             if self.refuses.load(Relaxed) {
                 return Err(Refusal::unavailable("full", "the sink is full"));
             }
-            *self.family.lock().unwrap() = Some(discriminant(&batch.payload));
+            *self.family.lock() = Some(discriminant(&batch.payload));
             self.items.fetch_add(batch.items(), Relaxed);
             Ok(StagedWrites::nothing())
         })
@@ -128,7 +129,7 @@ async fn submit(
     let port = node.engine.port(&example.id).await.unwrap();
     let answer = intake.submit(&*port, batch).await;
     let (counted, out) = (accepted() - before.0, sink.items.load(Relaxed) - before.1);
-    let came = sink.family.lock().unwrap().take();
+    let came = sink.family.lock().take();
     let is_right = match (&answer, came) {
         (Err(_), _) => counted == 0,
         // A connector can produce any number of items.

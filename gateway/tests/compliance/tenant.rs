@@ -1,6 +1,6 @@
 //! Components that forward batches keep their tenant and their login.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use corten::{
     batch::{
@@ -10,6 +10,7 @@ use corten::{
     delivery::Intake,
     graph::ComponentContext,
 };
+use parking_lot::Mutex;
 
 use crate::{
     account::samples,
@@ -25,7 +26,6 @@ impl Consumer for SenderRecorder {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         self.0
             .lock()
-            .unwrap()
             .push((batch.context.tenant, batch.context.metadata));
         Box::pin(async { Ok(StagedWrites::nothing()) })
     }
@@ -76,7 +76,7 @@ fn forwarded_data_keeps_its_tenant_and_login() {
                 intake.submit(&*port, batch).await.ok();
             }
 
-            let senders = recorder.0.lock().unwrap();
+            let senders = recorder.0.lock();
             checked += u32::from(!senders.is_empty());
             let is_kept = senders.iter().all(|(tenant, metadata)| {
                 *tenant == context.tenant && *metadata == context.metadata

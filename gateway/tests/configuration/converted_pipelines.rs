@@ -1,16 +1,12 @@
 //! The requests that converted log and StatsD pipelines send to an HTTP backend.
 
 use std::{
-    fs,
-    io::Write,
-    net::TcpStream,
-    os::unix::fs::PermissionsExt,
-    path::PathBuf,
-    process::Command,
-    sync::{Arc, Mutex},
+    fs, io::Write, net::TcpStream, os::unix::fs::PermissionsExt, path::PathBuf, process::Command,
+    sync::Arc,
 };
 
 use axum::{Router, body::Bytes};
+use parking_lot::Mutex;
 use prost::Message;
 use protos::otlp::ExportLogsServiceRequest;
 use test_support::{Gateway, eventually, free_address, wait_until};
@@ -41,10 +37,7 @@ impl PipelineBench {
                 "/loki" => snap::raw::Decoder::new().decompress_vec(&body).unwrap(),
                 _ => body.to_vec(),
             };
-            received
-                .lock()
-                .unwrap()
-                .push_str(&String::from_utf8_lossy(&text));
+            received.lock().push_str(&String::from_utf8_lossy(&text));
         };
         tokio::spawn(axum::serve(listener, Router::new().fallback(store)).into_future());
         bench
@@ -79,7 +72,7 @@ impl PipelineBench {
     }
 
     async fn expect(&self, parts: &[&str]) -> String {
-        let read = || self.received.lock().unwrap().clone();
+        let read = || self.received.lock().clone();
         let has_all = wait_until(async || parts.iter().all(|part| read().contains(part))).await;
         assert!(has_all, "expected {parts:?} in {}", read());
         read()

@@ -1,12 +1,10 @@
 //! The series that converted Prometheus and Collector configurations write.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use axum::{Router, body::Bytes};
 use http::{StatusCode, Uri, header::CONTENT_TYPE};
+use parking_lot::Mutex;
 use prost::Message;
 use protos::prometheus::messages::{client, v1::WriteRequest};
 use serde_json::json;
@@ -43,7 +41,7 @@ impl MockServer {
         };
         let state = server.state.clone();
         let respond = move |uri: Uri, body: Bytes| async move {
-            let mut state = state.lock().unwrap();
+            let mut state = state.lock();
             if uri == "/write" {
                 state.lines.extend(describe_request(&body));
                 return Err(StatusCode::NO_CONTENT);
@@ -59,7 +57,6 @@ impl MockServer {
     fn serve(&self, path: &str, kind: &'static str, body: impl Into<Vec<u8>>) {
         self.state
             .lock()
-            .unwrap()
             .pages
             .insert(path.to_owned(), (kind, body.into()));
     }
@@ -70,7 +67,7 @@ impl MockServer {
 
     /// Waits for lines, and returns all that were received.
     async fn expect(&self, expected: &[&str]) -> String {
-        let read_lines = || self.state.lock().unwrap().lines.join("\n");
+        let read_lines = || self.state.lock().lines.join("\n");
         let has_all = wait_until(async || {
             expected
                 .iter()

@@ -3,18 +3,13 @@
 
 mod metadata;
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt,
-    path::Path,
-    process::Command,
-    sync::{Arc, Mutex},
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path, process::Command, sync::Arc};
 
 use axum::{Json, Router};
 use bytes::Bytes;
 use convert::Format;
 use corten::batch::Codec;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{Gateway, wait_until};
 use tokio::net::TcpListener;
@@ -30,7 +25,7 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
         let mut lines: Vec<Value> = lines.map(Result::unwrap).collect();
         for pair in lines.chunks_mut(2) {
             pair[1]["_index"] = pair[0]["create"]["_index"].take();
-            stored.lock().unwrap().push(pair[1].take());
+            stored.lock().push(pair[1].take());
         }
         let items = vec![json!({ "create": { "status": 201 } }); lines.len() / 2];
         Json(json!({ "items": items }))
@@ -48,10 +43,10 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
     let gateway = Gateway::start_in(directory, &source, &flags, &variables)
         .await
         .unwrap();
-    let arrived = wait_until(async || documents.lock().unwrap().len() >= count).await;
+    let arrived = wait_until(async || documents.lock().len() >= count).await;
     assert!(arrived, "{documents:?}\n{}", gateway.log());
     gateway.end().await.unwrap();
-    let mut sorted = documents.lock().unwrap().clone();
+    let mut sorted = documents.lock().clone();
     sorted.sort_by_key(|it| {
         (
             it["log"]["file"]["path"].to_string(),

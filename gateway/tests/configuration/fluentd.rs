@@ -1,14 +1,10 @@
 //! Compares a converted Fluentd configuration with the documents and files that Fluentd itself wrote.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
 use axum::{Router, body::Bytes};
 use flate2::read::{GzDecoder, MultiGzDecoder};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{Gateway, eventually};
 
@@ -40,7 +36,6 @@ async fn indexes_the_same_documents_as_fluentd() {
         let lines = json_lines(&io::read_to_string(GzDecoder::new(&body[..])).unwrap());
         store
             .lock()
-            .unwrap()
             .extend(lines.chunks(2).map(without_current_time));
         json!({ "items": vec![json!({ "create": { "status": 201 } }); lines.len() / 2] })
             .to_string()
@@ -67,7 +62,7 @@ async fn indexes_the_same_documents_as_fluentd() {
     .unwrap();
     let expected = json_lines(include_str!("fluentd/expected.jsonl"));
     eventually(async || {
-        let indexed = indexed.lock().unwrap();
+        let indexed = indexed.lock();
         for document in indexed.iter() {
             assert!(expected.contains(document), "unexpected: {document}");
         }

@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -15,6 +15,7 @@ use std::{
 use axum::{Router, body::Bytes, http::StatusCode};
 use convert::Format;
 use flate2::read::GzDecoder;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{Gateway, eventually, free_address};
 
@@ -49,7 +50,7 @@ impl BulkBackend {
         for operation in lines.chunks(2) {
             let mut document = operation[1].clone();
             document["_index"] = operation[0]["create"]["_index"].clone();
-            self.documents.lock().unwrap().push(document);
+            self.documents.lock().push(document);
         }
         Ok(
             json!({ "items": vec![json!({ "create": { "status": 201 } }); lines.len() / 2] })
@@ -59,8 +60,8 @@ impl BulkBackend {
 
     /// Waits for `count` documents, and sorts them by their message.
     async fn receive(&self, count: usize) -> Vec<Value> {
-        eventually(async || self.documents.lock().unwrap().len() >= count).await;
-        let mut documents = self.documents.lock().unwrap().clone();
+        eventually(async || self.documents.lock().len() >= count).await;
+        let mut documents = self.documents.lock().clone();
         documents.sort_by_key(|document| document["message"].to_string());
         documents
     }
@@ -296,7 +297,7 @@ async fn filebeat_network_inputs_build_events() {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     eventually(async || {
         socket.send_to(b"one\npacket", udp).unwrap();
-        backend.documents.lock().unwrap().len() > 2
+        backend.documents.lock().len() > 2
     })
     .await;
 

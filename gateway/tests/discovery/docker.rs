@@ -1,11 +1,9 @@
 //! Discovery from a Docker engine that starts late, changes, returns invalid data and stops.
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{path::Path, sync::Arc};
 
 use axum::{Router, body::Body, http::Response};
+use parking_lot::Mutex;
 use test_support::eventually;
 use tokio::task::JoinSet;
 
@@ -28,7 +26,7 @@ fn answer(path: &str, containers: &Containers) -> Response<Body> {
     if path.starts_with("/networks") {
         return json(r#"[{"Id": "i", "Name": "n", "Scope": "local"}]"#);
     }
-    match &*containers.lock().unwrap() {
+    match &*containers.lock() {
         (200, body) => json(body.clone()),
         (code, _) => status(*code),
     }
@@ -65,7 +63,7 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
     eventually(async || says("cannot access the socket").await).await;
 
     let containers: Containers = Arc::default();
-    let set = |code, body: String| *containers.lock().unwrap() = (code, body);
+    let set = |code, body: String| *containers.lock() = (code, body);
     set(
         200,
         format!(
@@ -89,7 +87,7 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
         (200, "<html>"),
     ] {
         eventually(async || is_well().await).await;
-        let good = containers.lock().unwrap().1.clone();
+        let good = containers.lock().1.clone();
         set(code, body.to_owned());
         eventually(async || !is_well().await).await;
         assert_eq!(given("socket").len(), 2, "{code} {body}");
@@ -113,7 +111,7 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
 #[tokio::test]
 async fn http_engine_gets_credentials_and_filters() {
     let containers: Containers = Arc::default();
-    *containers.lock().unwrap() = (200, format!("[{}]", container("a", "fd00::1")));
+    *containers.lock() = (200, format!("[{}]", container("a", "fd00::1")));
     let script = containers.clone();
     let server = MockServer::start(move |asked| match asked.header("authorization") {
         "Basic YTpi" => answer(&asked.path, &script),

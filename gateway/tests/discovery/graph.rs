@@ -1,9 +1,6 @@
 //! An engine with the discovery components and a sink that records targets.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Router,
@@ -19,6 +16,7 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
+use parking_lot::Mutex;
 use syntax::SourceFile;
 use test_support::eventually;
 use tokio::task::JoinSet;
@@ -73,7 +71,7 @@ impl Component for TargetSink {
     type Exports = NoExports;
 
     fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let mut given = GIVEN.lock().unwrap();
+        let mut given = GIVEN.lock();
         given.insert(ctx.id().to_string(), arguments.targets);
         Ok(Self)
     }
@@ -142,7 +140,7 @@ impl TestGraph {
 
 /// A sink's latest targets.
 pub(crate) fn given(label: &str) -> Vec<Target> {
-    let given = GIVEN.lock().unwrap();
+    let given = GIVEN.lock();
     given
         .get(&format!("test.sink.{label}"))
         .cloned()
@@ -199,7 +197,7 @@ impl MockServer {
                     headers: head.headers,
                     body: String::from_utf8(body.to_vec()).unwrap(),
                 };
-                log.lock().unwrap().push(asked.clone());
+                log.lock().push(asked.clone());
                 script(&asked)
             }
         };
@@ -218,7 +216,7 @@ impl MockServer {
 
     /// All requests so far.
     pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 }
 

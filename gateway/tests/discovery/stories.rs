@@ -1,8 +1,9 @@
 //! Discovery sources that change, fail, return invalid data and recover.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{body::Body, http::Response};
+use parking_lot::Mutex;
 use test_support::eventually;
 
 use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
@@ -11,7 +12,7 @@ use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
 async fn changing(first: &str) -> (MockServer, Arc<Mutex<(u16, String)>>) {
     let answer = Arc::new(Mutex::new((200, first.to_owned())));
     let script = answer.clone();
-    let server = MockServer::start(move |_| match &*script.lock().unwrap() {
+    let server = MockServer::start(move |_| match &*script.lock() {
         (200, body) => json(body.clone()),
         (0, body) => Response::new(Body::from(body.clone())),
         (code, _) => status(*code),
@@ -70,15 +71,15 @@ async fn http_targets_are_relabelled_and_survive_failures() {
     ] {
         let failures = || graph.metrics("prometheus_sd_http_failures_total");
         let before = failures();
-        *answer.lock().unwrap() = bad;
+        *answer.lock() = bad;
         eventually(async || failures() != before).await;
         eventually(async || !graph.health("discovery.http.story").await.0).await;
         assert_eq!(given("http").len(), 2);
     }
-    *answer.lock().unwrap() = (200, r#"[{"targets": ["c:1", "d:1"]}]"#.to_owned());
+    *answer.lock() = (200, r#"[{"targets": ["c:1", "d:1"]}]"#.to_owned());
     until_given("http", "__address__", &["d:1"]).await;
     eventually(async || graph.health("discovery.http.story").await.0).await;
-    *answer.lock().unwrap() = (200, "[]".to_owned());
+    *answer.lock() = (200, "[]".to_owned());
     until_given("http", "__address__", &[]).await;
 }
 

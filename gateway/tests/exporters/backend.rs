@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
+use parking_lot::Mutex;
 use tokio::{io::AsyncWriteExt, net::TcpListener, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
 
@@ -126,7 +127,7 @@ impl MockBackend {
 
     /// All requests so far.
     pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
-        self.seen.lock().unwrap().clone()
+        self.seen.lock().clone()
     }
 
     /// The only request. Panics if there is not exactly one.
@@ -159,7 +160,7 @@ fn service(script: Script, seen: Arc<Mutex<Vec<ReceivedRequest>>>, pause: Durati
                 headers,
                 body,
             };
-            seen.lock().unwrap().push(request.clone());
+            seen.lock().push(request.clone());
             tokio::time::sleep(pause).await;
             Ok(script(&request))
         }
@@ -218,7 +219,7 @@ impl ConnectProxy {
                 tokio::spawn(async move {
                     let head = read_head(&mut client).await;
                     let target = head.split(' ').nth(1).unwrap().to_owned();
-                    asked.lock().unwrap().push(head);
+                    asked.lock().push(head);
                     let mut server = tokio::net::TcpStream::connect(target).await.unwrap();
                     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
                     let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;

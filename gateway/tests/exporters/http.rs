@@ -437,7 +437,7 @@ async fn proxy_error_names_the_proxy() {
     let expected = format!("proxy http://{}/: ", proxy.address);
     assert!(message(&verdict).contains(&expected), "{verdict:?}");
     let tunnels = ConnectProxy::start().await;
-    assert!(tunnels.heads.lock().unwrap().is_empty());
+    assert!(tunnels.heads.lock().is_empty());
 }
 
 #[test]

@@ -180,7 +180,7 @@ async fn tls_is_tunnelled_through_proxy() {
     let address = backend.address.to_string();
     let verdict = send_http(&address, &client, &trusting(&server)).await;
     assert_eq!(verdict, DeliveryVerdict::Delivered);
-    let heads = proxy.heads.lock().unwrap().clone();
+    let heads = proxy.heads.lock().clone();
     assert_eq!(heads.len(), 1);
     assert!(
         heads[0].starts_with(&format!("CONNECT {address} HTTP/1.1\r\n")),

@@ -1,10 +1,6 @@
 //! Test components that record their lifecycle, and helper functions.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::{import, remote};
@@ -20,6 +16,7 @@ use corten::{
     services::Services,
     telemetry::LogHandle,
 };
+use parking_lot::Mutex;
 use protos::Signal;
 use syntax::SourceFile;
 use tokio::time::Instant;
@@ -64,12 +61,12 @@ pub(crate) struct ComponentLog {
 }
 
 pub(crate) fn record(id: &str, change: impl FnOnce(&mut ComponentLog)) {
-    let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut seen = SEEN.lock();
     change(seen.entry(id.to_owned()).or_default());
 }
 
 pub(crate) fn seen(id: &str) -> ComponentLog {
-    let seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let seen = SEEN.lock();
     seen.get(id).cloned().unwrap_or_default()
 }
 

@@ -2,13 +2,14 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use corten::graph::{Engine, HealthState};
+use parking_lot::Mutex;
 use test_support::eventually;
 
 use crate::{
@@ -44,7 +45,7 @@ async fn http_module_is_polled() {
         assert_eq!(asked.header("x-team"), "a");
         assert_eq!(asked.header("authorization"), "Bearer token");
         assert_eq!(asked.body, b"which");
-        let (status, text) = given.lock().unwrap().clone();
+        let (status, text) = given.lock().clone();
         (status, Vec::new(), text.into_bytes())
     });
     let text = format!(
@@ -66,9 +67,9 @@ async fn http_module_is_polled() {
     let _following = ExportPropagation::of(&engine);
     let (id, import) = ("lib.pipe.h1/test.sink.s", "import.http.lib");
     assert_eq!(seen(id).notes, ["one"]);
-    *content.lock().unwrap() = (503, "away".to_owned());
+    *content.lock() = (503, "away".to_owned());
     becomes(&engine, import, HealthState::Unhealthy, "returned 503").await;
-    *content.lock().unwrap() = (200, "declare \"pipe\" {".to_owned());
+    *content.lock() = (200, "declare \"pipe\" {".to_owned());
     becomes(
         &engine,
         import,
@@ -77,7 +78,7 @@ async fn http_module_is_polled() {
     )
     .await;
     assert_eq!(seen(id).stopped, 0);
-    *content.lock().unwrap() = (200, format!("\n{}\n\n", module("two")));
+    *content.lock() = (200, format!("\n{}\n\n", module("two")));
     eventually(async || seen(id).running == 2).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["one", "two"]);

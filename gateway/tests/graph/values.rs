@@ -1,11 +1,12 @@
 //! Remote values are fetched before their dependents are built, and polled afterwards.
 
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 
 use corten::graph::HealthState;
+use parking_lot::Mutex;
 use test_support::eventually;
 
 use crate::{
@@ -19,7 +20,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let answer = Arc::new(Mutex::new((200, " one\n")));
     let given = answer.clone();
     let address = serve(move |asked: &ReceivedRequest| {
-        let (status, text) = *given.lock().unwrap();
+        let (status, text) = *given.lock();
         (
             status,
             Vec::new(),
@@ -40,10 +41,10 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let _following = ExportPropagation::of(&engine);
     let (user, source) = ("test.sink.user1", "remote.http.v1");
     assert_eq!(seen(user).notes, ["one\n/a"]);
-    *answer.lock().unwrap() = (503, "");
+    *answer.lock() = (503, "");
     becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
     assert_eq!(seen(user).built, 1);
-    *answer.lock().unwrap() = (200, "two");
+    *answer.lock() = (200, "two");
     eventually(async || seen(user).notes.len() == 2).await;
     // A new URL is fetched before dependents are rebuilt.
     let path = TextExports {

@@ -1,11 +1,6 @@
 //! Reading container logs from a mock Docker engine.
 
-use std::{
-    collections::BTreeSet,
-    fmt::Write,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeSet, fmt::Write, path::Path, sync::Arc};
 
 use axum::{
     Router,
@@ -13,6 +8,7 @@ use axum::{
     extract::Request,
     http::{Response, StatusCode},
 };
+use parking_lot::Mutex;
 use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::task::JoinSet;
 
@@ -36,16 +32,13 @@ const DAY: u64 = 1_767_312_000;
 
 impl MockContainer {
     fn print(&self, stream: u8, seconds: u64, line: &str) {
-        self.lines
-            .lock()
-            .unwrap()
-            .push((stream, seconds, line.to_owned()));
+        self.lines.lock().push((stream, seconds, line.to_owned()));
     }
 
     /// The output since a time. The response ends without waiting for more.
     fn logs(&self, since: f64) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for (stream, seconds, line) in &*self.lines.lock().unwrap() {
+        for (stream, seconds, line) in &*self.lines.lock() {
             if (DAY + seconds) as f64 >= since {
                 let text = format!("{} {line}\n", time(*seconds));
                 bytes.extend_from_slice(&[*stream, 0, 0, 0]);

@@ -1,11 +1,9 @@
 //! Synchronising Kubernetes rule resources to a ruler.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Router, body::Body, extract::Request, http::Response};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{ReceiverGateway, free_port, kubernetes::MockApiServer, wait_until};
 use tokio::task::JoinSet;
@@ -28,7 +26,7 @@ async fn ruler(groups: Groups) -> (String, JoinSet<()>) {
             let path = head.uri.path().strip_prefix("/prometheus/config/v1/rules");
             let path = path.unwrap().to_owned();
             let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
-            let mut groups = groups.lock().unwrap();
+            let mut groups = groups.lock();
             match head.method.as_str() {
                 "POST" => {
                     let group: Value = serde_json::from_slice(&body).unwrap();
@@ -66,7 +64,7 @@ fn resource(groups: &Value) -> Value {
 }
 
 async fn until(groups: &Groups, expected: &[&str]) {
-    let names = || groups.lock().unwrap().keys().cloned().collect::<Vec<_>>();
+    let names = || groups.lock().keys().cloned().collect::<Vec<_>>();
     assert!(
         wait_until(async || names() == expected).await,
         "{:?}",
@@ -97,10 +95,7 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
         Some(resource(&json!([group("a"), group("b")]))),
     );
     let groups = Groups::default();
-    groups
-        .lock()
-        .unwrap()
-        .insert("/by-hand/x".to_owned(), group("x"));
+    groups.lock().insert("/by-hand/x".to_owned(), group("x"));
     let (url, _tasks) = ruler(groups.clone()).await;
     let configuration = format!(
         "mimir.rules.kubernetes \"all\" {{\n address = \"{url}\"\n tenant_id = \"team\"\n\
@@ -110,7 +105,7 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     let path = |name: &str| format!("/alloy%2Fshop%2Fweb%2F{UID}/{name}");
     let (a, b) = (path("a"), path("b"));
     until(&groups, &[&a, &b, "/by-hand/x"]).await;
-    let rule = groups.lock().unwrap()[&a]["rules"][0].clone();
+    let rule = groups.lock()[&a]["rules"][0].clone();
     let expected = json!({ "alert": "Down", "expr": "up{c=\"k\"} == 0", "for": "1m" });
     assert_eq!(rule, expected);
 
@@ -118,7 +113,7 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     api.set(RESOURCES, "web", Some(resource(&json!([{ "rules": [] }]))));
     let page = "/api/v0/web/components/mimir.rules.kubernetes.all";
     assert!(gateway.says(page, "groups[0] has no name").await);
-    assert_eq!(groups.lock().unwrap().len(), 3);
+    assert_eq!(groups.lock().len(), 3);
     api.set(RESOURCES, "web", Some(resource(&json!([group("b")]))));
     until(&groups, &[&b, "/by-hand/x"]).await;
     api.set(RESOURCES, "web", None);

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     net::SocketAddr,
-    sync::{Arc, LazyLock, Mutex},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use otelcol_exporters::exporter::debug;
 use otelcol_extensions::auth::{basic, bearer, headers};
 use otelcol_processors::processor::{batch, memory_limiter};
 use otelcol_receivers::receiver::{jaeger, otlp};
+use parking_lot::Mutex;
 use protos::Signal;
 use syntax::SourceFile;
 use test_support::free_address;
@@ -104,11 +105,7 @@ impl Gateway {
 
     /// The batches that have arrived since the last call.
     pub(crate) fn arrived(&self) -> Vec<Batch> {
-        ARRIVED
-            .lock()
-            .unwrap()
-            .remove(self.name)
-            .unwrap_or_default()
+        ARRIVED.lock().remove(self.name).unwrap_or_default()
     }
 
     /// Opens a WAL, which the ledger needs in order to count.
@@ -289,7 +286,7 @@ impl Consumer for TestSink {
                 .next()
                 .unwrap_or_default()
                 .to_owned();
-            ARRIVED.lock().unwrap().entry(name).or_default().push(batch);
+            ARRIVED.lock().entry(name).or_default().push(batch);
             Ok(StagedWrites::nothing())
         })
     }

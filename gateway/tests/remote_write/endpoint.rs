@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use axum::{
     http::{HeaderMap, HeaderName, StatusCode},
     response::{IntoResponse, Response},
 };
+use parking_lot::Mutex;
 use protos::{
     otlp::Message,
     prometheus::messages::{v1, v2},
@@ -102,7 +103,7 @@ pub(crate) struct MockEndpoint {
 impl Drop for MockEndpoint {
     fn drop(&mut self) {
         self.serving.abort();
-        let faults = self.shared.faults.lock().unwrap();
+        let faults = self.shared.faults.lock();
         if !std::thread::panicking() {
             assert!(faults.is_empty(), "{faults:?}");
         }
@@ -118,7 +119,7 @@ impl MockEndpoint {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(EndpointState::default());
-        *shared.knows_v2.lock().unwrap() = true;
+        *shared.knows_v2.lock() = true;
         let router = Router::new().fallback(receive).with_state(shared.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         Self {
@@ -130,7 +131,7 @@ impl MockEndpoint {
 
     /// Makes the endpoint support only remote write 1.0.
     pub(crate) fn knows_v1_only(self) -> Self {
-        *self.shared.knows_v2.lock().unwrap() = false;
+        *self.shared.knows_v2.lock() = false;
         self
     }
 
@@ -140,7 +141,7 @@ impl MockEndpoint {
 
     /// Sets the next responses.
     pub(crate) fn respond(&self, answers: impl IntoIterator<Item = ScriptedResponse>) {
-        self.shared.script.lock().unwrap().extend(answers);
+        self.shared.script.lock().extend(answers);
     }
 
     /// Sets the function that decides all further responses.
@@ -148,25 +149,25 @@ impl MockEndpoint {
         &self,
         responder: impl Fn(&DecodedRequest) -> ScriptedResponse + Send + 'static,
     ) {
-        *self.shared.responder.lock().unwrap() = Some(Box::new(responder));
+        *self.shared.responder.lock() = Some(Box::new(responder));
     }
 
     /// Delays each response.
     pub(crate) fn slow(&self, delay: Duration) {
-        *self.shared.delay.lock().unwrap() = delay;
+        *self.shared.delay.lock() = delay;
     }
 
     pub(crate) fn taken(&self) -> Vec<DecodedRequest> {
-        self.shared.taken.lock().unwrap().clone()
+        self.shared.taken.lock().clone()
     }
 
     pub(crate) fn seen(&self) -> Vec<DecodedRequest> {
-        self.shared.seen.lock().unwrap().clone()
+        self.shared.seen.lock().clone()
     }
 
     /// The highest number of concurrent requests.
     pub(crate) fn max_concurrent_requests(&self) -> usize {
-        self.shared.under_way.lock().unwrap().1
+        self.shared.under_way.lock().1
     }
 
     pub(crate) fn arrived(&self) -> Vec<ReceivedItem> {
@@ -188,7 +189,7 @@ async fn receive(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let knows_v2 = *shared.knows_v2.lock().unwrap();
+    let knows_v2 = *shared.knows_v2.lock();
     let content_type = headers["content-type"].to_str().unwrap().to_owned();
     if content_type.contains("v2.Request") && !knows_v2 {
         return StatusCode::UNSUPPORTED_MEDIA_TYPE.into_response();
@@ -196,25 +197,24 @@ async fn receive(
     let taken = match read(&headers, &content_type, &body) {
         Ok(taken) => taken,
         Err(fault) => {
-            shared.faults.lock().unwrap().push(fault);
+            shared.faults.lock().push(fault);
             return StatusCode::IM_A_TEAPOT.into_response();
         }
     };
-    shared.seen.lock().unwrap().push(taken.clone());
+    shared.seen.lock().push(taken.clone());
     {
-        let mut under_way = shared.under_way.lock().unwrap();
+        let mut under_way = shared.under_way.lock();
         under_way.0 += 1;
         under_way.1 = under_way.1.max(under_way.0);
     }
-    let delay = *shared.delay.lock().unwrap();
+    let delay = *shared.delay.lock();
     tokio::time::sleep(delay).await;
-    shared.under_way.lock().unwrap().0 -= 1;
-    let scripted = shared.script.lock().unwrap().pop_front();
+    shared.under_way.lock().0 -= 1;
+    let scripted = shared.script.lock().pop_front();
     let judged = || {
         shared
             .responder
             .lock()
-            .unwrap()
             .as_ref()
             .map(|responder| responder(&taken))
     };
@@ -260,7 +260,7 @@ async fn receive(
 
 /// Stores a request, and checks that each series is still in order.
 fn keep(shared: &EndpointState, taken: DecodedRequest) {
-    let mut all = shared.taken.lock().unwrap();
+    let mut all = shared.taken.lock();
     all.push(taken);
     let mut last: HashMap<_, i64> = HashMap::new();
     let arrived = all.iter().flat_map(|taken| &taken.arrived);
@@ -268,7 +268,7 @@ fn keep(shared: &EndpointState, taken: DecodedRequest) {
         let before = last.insert(sample.labels.clone(), sample.timestamp);
         if before.is_some_and(|before| before > sample.timestamp) {
             let fault = format!("{:?} is out of order", sample.labels);
-            shared.faults.lock().unwrap().push(fault);
+            shared.faults.lock().push(fault);
         }
     }
 }

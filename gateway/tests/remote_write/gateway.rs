@@ -1,14 +1,11 @@
 //! An in-process gateway and a remote write client.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use corten::{
     app::App, batch::MemoryBudget, graph::Stability, services::Services, telemetry::LogHandle,
 };
+use parking_lot::Mutex;
 use protos::{
     otlp::Message,
     prometheus::messages::{
@@ -75,7 +72,7 @@ impl Gateway {
             address.port()
         );
         let sources = Arc::new(Mutex::new(text));
-        let read = move || Ok(vec![SourceFile::new("t", &*sources.lock().unwrap())]);
+        let read = move || Ok(vec![SourceFile::new("t", &*sources.lock())]);
         let stability = Stability::GenerallyAvailable;
         let app = Arc::new(App::new(services.clone(), stability, Box::new(read)));
         if let Err(error) = app.load().await {

@@ -4,10 +4,10 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::Path,
-    sync::Mutex,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use protos::otlp::Message;
 use test_support::{Gateway, eventually, free_address, wait_until};
 use tokio::net::TcpStream;
@@ -75,7 +75,7 @@ fn enforce_order(endpoint: &MockEndpoint) {
     let newest: Mutex<HashMap<String, i64>> = Mutex::default();
     let requests = Mutex::new(0_u64);
     endpoint.respond_with(move |taken| {
-        let mut newest = newest.lock().unwrap();
+        let mut newest = newest.lock();
         let is_old = taken.arrived.iter().any(|one| {
             let before = newest.get(&one.labels["instance"]);
             before.is_some_and(|before| *before > one.timestamp)
@@ -89,7 +89,7 @@ fn enforce_order(endpoint: &MockEndpoint) {
         for one in &taken.arrived {
             newest.insert(one.labels["instance"].clone(), one.timestamp);
         }
-        let mut requests = requests.lock().unwrap();
+        let mut requests = requests.lock();
         *requests += 1;
         let status = if requests.is_multiple_of(9) { 500 } else { 204 };
         ScriptedResponse {

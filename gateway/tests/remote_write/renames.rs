@@ -1,8 +1,9 @@
 //! The backlog of an exporter whose label changes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use corten::delivery::{QueueAdmin, QueueOperation, QueueSelector};
+use parking_lot::Mutex;
 
 use crate::{
     endpoint::{MockEndpoint, ScriptedResponse},
@@ -52,14 +53,13 @@ async fn check_rename(new_arguments: &str, needs_move: bool) {
         move |request| {
             stored
                 .lock()
-                .unwrap()
                 .extend(request.arrived.iter().map(|sample| sample.timestamp - THEN));
             ScriptedResponse::status(204)
         }
     });
 
-    test_support::eventually(async || stored.lock().unwrap().len() >= 3).await;
-    assert_eq!(*stored.lock().unwrap(), [1, 2, 3]);
+    test_support::eventually(async || stored.lock().len() >= 3).await;
+    assert_eq!(*stored.lock(), [1, 2, 3]);
     gateway.stop().await;
 }
 

@@ -1,9 +1,6 @@
 //! An engine with `prometheus.scrape` and a sink that records samples.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Router, body::Body, extract::Request, http::HeaderMap, response::Response};
 use corten::{
@@ -14,6 +11,7 @@ use corten::{
 };
 use otelcol_exporters::exporter::prometheus as from_otlp;
 use otelcol_receivers::receiver::prometheus as to_otlp;
+use parking_lot::Mutex;
 use prometheus_integrations::{
     exporter::{self, ExporterComponent},
     operator,
@@ -103,12 +101,12 @@ impl Component for SampleSink {
 impl Consumer for SampleSink {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let mut refusals = self.refusals.lock().unwrap();
+            let mut refusals = self.refusals.lock();
             if *refusals > 0 {
                 *refusals -= 1;
                 return Err(Refusal::unavailable("full", "the queue is full"));
             }
-            let mut given = GIVEN.lock().unwrap();
+            let mut given = GIVEN.lock();
             let given = given.entry(self.ctx.id().to_string()).or_default();
             for series in series(batch.payload.prometheus()?.body()) {
                 let labels: BTreeMap<String, String> = series
@@ -199,7 +197,7 @@ pub(crate) fn config(label: &str, targets: &[String], arguments: &str) -> String
 
 /// The samples with this name that a sink has received.
 pub(crate) fn given(label: &str, name: &str) -> Vec<ReceivedSample> {
-    let given = GIVEN.lock().unwrap();
+    let given = GIVEN.lock();
     let all = given
         .get(&format!("test.sink.{label}"))
         .cloned()
@@ -243,7 +241,7 @@ impl MockTarget {
                     path: request.uri().to_string(),
                     headers: request.headers().clone(),
                 };
-                log.lock().unwrap().push(asked.clone());
+                log.lock().push(asked.clone());
                 script(&asked)
             }
         };
@@ -264,7 +262,7 @@ impl MockTarget {
     pub(crate) async fn changing(first: &str) -> (Self, Arc<Mutex<Option<String>>>) {
         let text = Arc::new(Mutex::new(Some(first.to_owned())));
         let shown = text.clone();
-        let exposer = Self::start(move |_| match &*shown.lock().unwrap() {
+        let exposer = Self::start(move |_| match &*shown.lock() {
             Some(text) => answer("text/plain; version=0.0.4", text.clone()),
             None => Response::builder().status(503).body(Body::empty()).unwrap(),
         })
@@ -274,7 +272,7 @@ impl MockTarget {
 
     /// All requests so far.
     pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 
     /// This target as a configuration object, with additional labels.

@@ -41,17 +41,17 @@ async fn target_is_scraped_fails_and_recovers() {
     assert_eq!(asked.path, "/metrics");
     assert_eq!(asked.headers["accept-encoding"], "gzip");
 
-    *text.lock().unwrap() = Some("d 1\n".to_owned());
+    *text.lock() = Some("d 1\n".to_owned());
     eventually(async || last("life", "a") == Some(None)).await;
     assert_eq!(last("life", "d"), Some(Some(1.0)));
-    *text.lock().unwrap() = None;
+    *text.lock() = None;
     eventually(async || last("life", "up") == Some(Some(0.0))).await;
     assert_eq!(last("life", "d"), Some(None));
-    *text.lock().unwrap() = Some("d broken\n".to_owned());
+    *text.lock() = Some("d broken\n".to_owned());
     let downs = given("life", "up").len();
     eventually(async || given("life", "up").len() > downs + 1).await;
     assert_eq!(last("life", "up"), Some(Some(0.0)));
-    *text.lock().unwrap() = Some("d 2\n".to_owned());
+    *text.lock() = Some("d 2\n".to_owned());
     eventually(async || last("life", "d") == Some(Some(2.0))).await;
     graph.stop().await;
 }
@@ -299,7 +299,7 @@ async fn debug_info_shows_target_status() {
         labels.contains("zone") && !labels.contains("__"),
         "{labels}"
     );
-    *text.lock().unwrap() = None;
+    *text.lock() = None;
     eventually(async || shown().await["health"] == "down").await;
     let error = shown().await["last_error"].to_string();
     assert!(error.contains("503"), "{error}");

@@ -3,12 +3,13 @@
 use std::{
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use axum::{Router, body::Bytes, extract::State, http::StatusCode, routing::post};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{capture, corten, free_address};
 
@@ -38,16 +39,16 @@ impl RejectingBackend {
 
         let poison = count(&body, "poison") > 0;
         if poison && !backend.lenient.load(Ordering::Relaxed) {
-            *backend.refused.lock().unwrap() += 1;
+            *backend.refused.lock() += 1;
             return (StatusCode::BAD_REQUEST, "this line\nis poison");
         }
-        backend.taken.lock().unwrap().push(body);
+        backend.taken.lock().push(body);
         (StatusCode::OK, "")
     }
 
     /// How many times a word has arrived.
     fn arrived(&self, word: &str) -> usize {
-        let taken = self.taken.lock().unwrap();
+        let taken = self.taken.lock();
         taken.iter().map(|body| count(body, word)).sum()
     }
 }
@@ -149,7 +150,7 @@ async fn rejected_items_are_kept_listed_and_replayed() {
     gateway.until("/metrics", &row("delivered", "", 3)).await;
     let kept = "corten_dead_letter_items{component=\"otelcol.exporter.otlphttp.out\"} 2";
     gateway.until("/metrics", kept).await;
-    assert!(*backend.refused.lock().unwrap() >= 2, "nothing was refused");
+    assert!(*backend.refused.lock() >= 2, "nothing was refused");
 
     let (status, list) = gateway.admin("GET", "/api/v0/dead-letters?body=true").await;
     let list: Vec<Value> = serde_json::from_str(&list).unwrap();

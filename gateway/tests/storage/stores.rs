@@ -1,14 +1,10 @@
 //! Per-document outcomes and failover, counted at the backend.
 
-use std::{
-    collections::HashSet,
-    fs,
-    ops::Range,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashSet, fs, ops::Range, sync::Arc};
 
 use axum::{Json, Router, routing::post};
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::{Gateway, eventually, free_address, http_request};
 
@@ -44,9 +40,7 @@ async fn start_index() -> (Arc<Mutex<MockIndex>>, String) {
     let shared = index.clone();
     let bulk = move |body: String| {
         let documents = body.lines().skip(1).step_by(2);
-        let items: Vec<_> = documents
-            .map(|line| shared.lock().unwrap().index(line))
-            .collect();
+        let items: Vec<_> = documents.map(|line| shared.lock().index(line)).collect();
         std::future::ready(Json(json!({ "items": items })))
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -96,7 +90,7 @@ async fn bulk_errors_store_each_valid_document_once() {
     ] {
         gateway.until("/metrics", row).await.unwrap();
     }
-    assert_eq!(index.lock().unwrap().stored, Vec::from_iter(0..100_u64));
+    assert_eq!(index.lock().stored, Vec::from_iter(0..100_u64));
 }
 
 #[tokio::test]
@@ -127,7 +121,7 @@ async fn failover_backlog_waits_or_moves_after_a_kill() {
         let failed = |count: u8| {
             format!("failed_outputs{{component_id=\"otelcol.connector.failover.default\"}} {count}")
         };
-        index.lock().unwrap().is_down = true;
+        index.lock().is_down = true;
         let gateway = Gateway::start(directory.path(), &config("1h"), &[])
             .await
             .unwrap();
@@ -144,13 +138,13 @@ async fn failover_backlog_waits_or_moves_after_a_kill() {
         gateway.until("/metrics", &failed(1)).await.unwrap();
         send(&address, 21..31).await;
         eventually(async || in_file(21..31) == 10).await;
-        index.lock().unwrap().is_down = false;
+        index.lock().is_down = false;
         // Until the backlog is gone, a slow retry can cause another failover.
         let drained = r#"outcome="delivered",reason=""} 20"#;
         gateway.until("/metrics", drained).await.unwrap();
         gateway.until("/metrics", &failed(0)).await.unwrap();
         send(&address, 31..41).await;
-        eventually(async || index.lock().unwrap().stored.len() == 30).await;
+        eventually(async || index.lock().stored.len() == 30).await;
         assert_eq!(in_file(1..41), 10);
     }
 }

@@ -2,12 +2,7 @@
 //! so it is lossless but unavailable during an outage. It is used to test the scenarios and as a
 //! benchmark baseline.
 
-use std::{
-    collections::HashMap,
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, convert::Infallible, net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use clap::Args;
@@ -25,6 +20,7 @@ use loadtest::{
     client::{ClientTarget, OtlpClient, OtlpProtocol, PreparedBody, SendOutcome, TENANT_HEADER},
     generate::HEADROOM,
 };
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 /// The maximum number of tenants. Each has its own connections.
@@ -147,7 +143,7 @@ impl TcpRelay {
     }
 
     fn clients(&self, tenant: Option<String>) -> Option<Arc<Vec<OtlpClient>>> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if !clients.contains_key(&tenant) && clients.len() >= TENANTS_MAX {
             return None;
         }

@@ -3,12 +3,9 @@
 //! Its address is in the nodes' join list, so it receives valid datagrams that it can replay,
 //! unchanged or corrupted.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
     net::UdpSocket,
@@ -58,11 +55,7 @@ impl GossipFlooder {
         time: Duration,
         rng: &mut StdRng,
     ) -> (u64, u64) {
-        let heard = self
-            .heard
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let heard = self.heard.lock().clone();
         let (mut shouted, mut echoed) = (0, 0);
         let mut ticks = interval(Duration::from_secs(1) * AT_ONCE / DATAGRAMS_PER_SECOND);
         let end = Instant::now() + time;
@@ -114,7 +107,7 @@ async fn listen(socket: Arc<UdpSocket>, heard: Arc<Mutex<Vec<Vec<u8>>>>) {
         let Ok((length, _)) = socket.recv_from(&mut buffer).await else {
             continue;
         };
-        let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = heard.lock();
         if heard.len() < CAPTURED_MAX {
             heard.push(buffer[..length].to_vec());
         }

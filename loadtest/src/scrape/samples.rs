@@ -4,9 +4,9 @@ use std::{
     cmp::Ordering,
     collections::HashMap,
     hash::{BuildHasher, RandomState},
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use prost::Message;
 
 use crate::{compress, sink::RequestCounts};
@@ -75,7 +75,7 @@ impl SeriesStorage {
             let name = series.labels.iter().find(|label| label.name == "__name__");
             name.is_some_and(|name| name.value.starts_with(PREFIX))
         };
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         let mut counts = RequestCounts::default();
         for series in request.series.iter().filter(of_targets) {
             let hash = self.hasher.hash_one(&series.labels);

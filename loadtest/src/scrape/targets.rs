@@ -5,7 +5,7 @@ use std::{
     fmt::Write,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
+use parking_lot::Mutex;
 use tokio::{net::TcpListener, time::Instant};
 
 use super::gaps::{ScrapeEvent, ScrapeGaps};
@@ -73,7 +74,11 @@ impl MockTargets {
 
     /// Returns the scrape gaps since `since`, given the expected `interval`.
     pub(crate) fn rhythm(&self, interval: Duration, since: Instant) -> ScrapeGaps {
-        let asked: Vec<_> = self.asked.iter().map(|asked| lock(asked).clone()).collect();
+        let asked: Vec<_> = self
+            .asked
+            .iter()
+            .map(|asked| asked.lock().clone())
+            .collect();
         ScrapeGaps::new(
             asked.iter().map(Vec::as_slice),
             interval,
@@ -98,17 +103,13 @@ impl MockTargets {
             return response;
         };
         let at = Instant::now();
-        lock(asked).push(ScrapeEvent { at, by });
+        asked.lock().push(ScrapeEvent { at, by });
         let round = self.shown.fetch_add(self.series as u64, Ordering::Relaxed);
         let mut response = Response::new(Full::from(text(self.series, round)));
         let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         response.headers_mut().insert(header::CONTENT_TYPE, kind);
         response
     }
-}
-
-fn lock(asked: &Mutex<Vec<ScrapeEvent>>) -> MutexGuard<'_, Vec<ScrapeEvent>> {
-    asked.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns an exposition of `series` series, whose values grow with `round`.

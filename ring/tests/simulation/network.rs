@@ -5,12 +5,13 @@
 use std::{
     collections::{HashMap, HashSet},
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
 use async_trait::async_trait;
 use chitchat::ChitchatMessage;
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use ring::{EncodedMessage, MessageCodec, SAFE_DATAGRAM_BYTES_MAX, Socket, Transport};
 use tokio::sync::mpsc;
@@ -76,7 +77,7 @@ impl SimulatedNetwork {
     }
 
     pub(crate) fn with<T>(&self, action: impl FnOnce(&mut LinkTable) -> T) -> T {
-        action(&mut self.0.lock().unwrap())
+        action(&mut self.0.lock())
     }
 
     pub(crate) fn bind(&self, address: SocketAddr) -> SimulatedEndpoint {

@@ -6,8 +6,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
@@ -63,7 +64,7 @@ impl RecordFetcher {
         range: ReadRange,
     ) -> oneshot::Receiver<Result<RecordChunk, Error>> {
         let (reply, receiver) = oneshot::channel();
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = self.requests.lock();
         if self.closed.load(Ordering::Acquire) {
             return receiver;
         }
@@ -79,10 +80,7 @@ impl RecordFetcher {
     /// Stops the threads. Later requests fail as closed.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        self.requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.requests.lock().take();
     }
 }
 
@@ -95,10 +93,7 @@ fn spawn_read_threads(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
         let thread = std::thread::Builder::new().name(format!("wal-read-{number}"));
         let body = move || {
             loop {
-                let request = receiver
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .recv();
+                let request = receiver.lock().recv();
                 let Ok((range, reply)) = request else {
                     return;
                 };

@@ -5,9 +5,9 @@
 //! wakes it, because a wakeup per caller would cost more than the commits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 /// A group of this size does not wait, because writing it costs more than the fsync.
@@ -57,13 +57,11 @@ impl CommitCounter {
             return;
         }
 
-        let guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.lock.lock();
         self.awaited.store(linger.count, Ordering::SeqCst);
         let are_missing = |(): &mut ()| self.count.load(Ordering::SeqCst) < linger.count;
-        drop(
-            self.reached
-                .wait_timeout_while(guard, remaining, are_missing),
-        );
+        self.reached
+            .wait_while_for(&mut guard, are_missing, remaining);
     }
 }
 

@@ -1,8 +1,9 @@
 //! The WAL's metrics: groups, bytes, fsync latency and health.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::index::dedup::Deduplicator;
 use crate::recovery::corruption::Corruption;
@@ -72,7 +73,7 @@ impl WalMetrics {
         let micros = duration.as_micros().min(u128::from(u64::MAX)) as u64;
         let bucket = (u64::BITS - micros.leading_zeros()) as usize;
 
-        let mut sync = self.sync.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sync = self.sync.lock();
         sync.buckets[bucket.min(BUCKETS - 1)] += 1;
         sync.count += 1;
         sync.sum += duration;
@@ -96,10 +97,7 @@ impl WalMetrics {
 
     /// Counts and retains corruption. Returns false if this location is already known.
     pub(crate) fn record_corruption(&self, corruption: Corruption) -> bool {
-        let mut recorded = self
-            .corruptions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.corruptions.lock();
         let is_duplicate = |known: &Corruption| {
             let is_same_location =
                 (&known.file, known.offset) == (&corruption.file, corruption.offset);
@@ -118,22 +116,16 @@ impl WalMetrics {
 
     /// The first corruptions found.
     pub(crate) fn corruptions(&self) -> Vec<Corruption> {
-        self.corruptions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.corruptions.lock().clone()
     }
 
     pub(crate) fn latency(&self) -> Latency {
-        self.sync
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.sync.lock().clone()
     }
 
     /// Sets or clears the current problem, and logs a change.
     pub(crate) fn set_health(&self, health: Option<String>) {
-        let mut slot = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.health.lock();
         if *slot == health {
             return;
         }
@@ -148,10 +140,7 @@ impl WalMetrics {
     }
 
     pub(crate) fn health(&self) -> Option<String> {
-        self.health
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.health.lock().clone()
     }
 }
 

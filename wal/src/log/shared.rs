@@ -1,8 +1,11 @@
 //! State shared by the writer, the readers and all handles.
 
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::index::WalIndex;
@@ -19,7 +22,8 @@ const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) struct SharedState {
     pub(crate) options: Options,
-    index: Mutex<WalIndex>,
+    /// This lock is poisoned by a panic, so that a partly updated index is never used.
+    index: std::sync::Mutex<WalIndex>,
     /// `None` while the store is being reopened, and after the WAL is closed.
     store: Mutex<Option<Arc<RocksStore>>>,
     pub(crate) inbox: mpsc::Sender<WriterJob>,
@@ -44,6 +48,9 @@ pub(crate) struct SharedState {
     closed: AtomicBool,
 }
 
+// The public handles are unwind safe: only the index can be left inconsistent by a panic.
+impl RefUnwindSafe for SharedState {}
+
 impl SharedState {
     pub(crate) fn new(
         options: Options,
@@ -54,7 +61,7 @@ impl SharedState {
     ) -> Self {
         Self {
             options,
-            index: Mutex::new(index),
+            index: std::sync::Mutex::new(index),
             store: Mutex::new(Some(Arc::new(store))),
             inbox,
             arrivals: CommitCounter::default(),
@@ -73,7 +80,7 @@ impl SharedState {
     }
 
     /// Locks the index. It never waits or does I/O, so the lock is held for microseconds.
-    pub(crate) fn index(&self) -> MutexGuard<'_, WalIndex> {
+    pub(crate) fn index(&self) -> std::sync::MutexGuard<'_, WalIndex> {
         self.index
             .lock()
             .expect("the index is only poisoned by a panic that has stopped the WAL")
@@ -81,7 +88,7 @@ impl SharedState {
 
     /// The store, unless it is being reopened.
     pub(crate) fn store(&self) -> Result<Arc<RocksStore>, Error> {
-        let slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.store.lock();
         match slot.as_ref() {
             Some(store) => Ok(store.clone()),
             None if self.is_closed() => Err(Error::Closed),
@@ -93,7 +100,7 @@ impl SharedState {
 
     /// Replaces or removes the store, and returns the old one.
     pub(crate) fn swap_store(&self, store: Option<RocksStore>) -> Option<Arc<RocksStore>> {
-        let mut slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.store.lock();
         std::mem::replace(&mut *slot, store.map(Arc::new))
     }
 

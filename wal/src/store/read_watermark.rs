@@ -10,7 +10,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// The size of a queue's slot: the sequence number (8), zeros (4), and a checksum over these and
 /// the queue's ID (4).
@@ -40,13 +41,13 @@ impl ReadWatermark {
     /// Reopens the file in this directory, which may have been remounted.
     pub(crate) fn move_to(&self, wal_path: &Path) -> io::Result<()> {
         let file = open_file(wal_path)?;
-        *self.file.write().unwrap_or_else(PoisonError::into_inner) = file;
+        *self.file.write() = file;
         self.has_logged_failure.store(false, Ordering::Relaxed);
         Ok(())
     }
 
     fn file(&self) -> RwLockReadGuard<'_, File> {
-        self.file.read().unwrap_or_else(PoisonError::into_inner)
+        self.file.read()
     }
 
     /// The sequence number below which a queue's records may have been dispatched; 0 if unknown.

@@ -3,9 +3,11 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::{append, drain, number, options, queue};
 use crate::{Outcome, Wal};
@@ -97,7 +99,7 @@ impl ChildProcess {
             move || {
                 lines
                     .map_while(Result::ok)
-                    .for_each(|line| reported.lock().unwrap().record_line(&line))
+                    .for_each(|line| reported.lock().record_line(&line))
             }
         });
         let listener = Some(listener);
@@ -114,7 +116,7 @@ impl ChildProcess {
 
     /// The commits acknowledged so far.
     pub(super) fn acknowledged(&self) -> Vec<u64> {
-        self.reported.lock().unwrap().acknowledged.clone()
+        self.reported.lock().acknowledged.clone()
     }
 
     /// Waits up to half a minute for the number of commits that [`KillCounts::check`] requires.
@@ -132,7 +134,7 @@ impl ChildProcess {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.listener.take().unwrap().join().unwrap();
-        std::mem::take(&mut self.reported.lock().unwrap())
+        std::mem::take(&mut self.reported.lock())
     }
 }
 

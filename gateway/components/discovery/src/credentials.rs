@@ -1,11 +1,9 @@
 //! Reads secrets and caches access tokens for providers that have their own authentication.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use engine::graph::{ComponentError, ErrorContext};
+use parking_lot::Mutex;
 use syntax::Secret;
 use tokio::time::Instant;
 
@@ -46,11 +44,7 @@ impl<T: Clone> TokenCache<T> {
         &self,
         fetch: impl Future<Output = Result<(T, Duration), ComponentError>>,
     ) -> Result<T, ComponentError> {
-        let cached = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let cached = self.0.lock().clone();
         if let Some((token, renewal)) = cached
             && Instant::now() < renewal
         {
@@ -58,12 +52,12 @@ impl<T: Clone> TokenCache<T> {
         }
         let (token, lifetime) = fetch.await?;
         let renewal = Instant::now() + lifetime.min(LIFETIME_MAX) / 2;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((token.clone(), renewal));
+        *self.0.lock() = Some((token.clone(), renewal));
         Ok(token)
     }
 
     /// Discards the token after a failure, in case it was revoked.
     pub(super) fn clear(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 }

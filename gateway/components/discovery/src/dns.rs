@@ -6,12 +6,7 @@
 //! }
 //! ```
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
@@ -19,6 +14,7 @@ use engine::{
     net::DnsResolver,
 };
 use hickory_resolver::proto::rr::{RData, RecordType};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::{ArgumentError, component_metrics::counter};
 use tokio_util::sync::CancellationToken;
@@ -184,13 +180,13 @@ impl DnsDiscovery {
             for (name, answer) in names.iter().zip(futures::future::join_all(asked).await) {
                 match answer {
                     Ok(targets) => {
-                        self.lock().insert(name.clone(), targets);
+                        self.found.lock().insert(name.clone(), targets);
                     }
                     Err(message) => problem = Some(message),
                 }
             }
         }
-        let targets: Vec<Target> = self.lock().values().flatten().cloned().collect();
+        let targets: Vec<Target> = self.found.lock().values().flatten().cloned().collect();
         event_sink.update(targets, problem);
     }
 
@@ -208,10 +204,6 @@ impl DnsDiscovery {
                 Err(format!("failed to look up {} {name}: {error}", self.kind))
             }
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Vec<Target>>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,17 +15,14 @@
 //! }
 //! ```
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cloud::cloud_api::PageTokens;
 use engine::{
     discovery::{TARGETS_MAX, Target, sanitize},
     graph::ComponentError,
 };
+use parking_lot::Mutex;
 use serde_json::Value;
 use support::ArgumentError;
 
@@ -163,8 +160,7 @@ impl Ec2Discovery {
 
     /// Returns the zones, or an empty map if the request fails, for example for lack of permission.
     async fn zones(&self, session: &AwsSession) -> Arc<Zones> {
-        let lock = || self.zones.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = lock().clone();
+        let kept = self.zones.lock().clone();
         if let Some(kept) = kept {
             return kept;
         }
@@ -174,7 +170,7 @@ impl Ec2Discovery {
                 let zones = list(&found["availabilityZoneInfo"]).iter();
                 let zones = zones.map(|zone| (text(&zone["zoneName"]), text(&zone["zoneId"])));
                 let zones: Arc<Zones> = Arc::new(zones.collect());
-                *lock() = Some(zones.clone());
+                *self.zones.lock() = Some(zones.clone());
                 zones
             }
             Err(why) => {

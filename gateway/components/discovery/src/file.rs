@@ -15,7 +15,7 @@ use std::{
     convert::Infallible,
     io::Read,
     path::{Path, PathBuf, absolute},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use engine::{
     discovery::{SOURCE_BYTES_MAX, SourceLabel, Target, parse_json, parse_yaml},
     graph::{self, ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::{
     ArgumentError,
@@ -219,7 +220,7 @@ impl FileDiscovery {
             let read = tokio::task::spawn_blocking(move || this.read()).await;
             let problems =
                 read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
-            let targets = self.lock().values().flatten().cloned().collect();
+            let targets = self.found.lock().values().flatten().cloned().collect();
             event_sink.update(targets, problems.into_iter().next());
             any_changed(&mut watches).await;
         }
@@ -244,16 +245,12 @@ impl FileDiscovery {
             }
         }
         self.errors.inc_by(problems.len() as u64);
-        let mut found = self.lock();
+        let mut found = self.found.lock();
         if is_complete {
             found.retain(|path, _| paths.contains(path));
         }
         found.extend(fresh);
         problems
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<Target>>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,7 @@
 //! Behavior shared by all discovery components: refresh at an interval, keep the last good targets
 //! on failure, and publish only changes.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     cluster::PendingDiscovery,
@@ -12,6 +9,7 @@ use engine::{
     graph::{ComponentContext, Health},
 };
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -71,8 +69,8 @@ impl TargetSink for DiscoveryState {
         }
         match problem {
             None => {
-                *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = None;
-                *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                *self.pending.lock() = None;
+                *self.said.lock() = None;
                 let found = format!("found {count} targets");
                 self.ctx.report(Health::healthy(found));
             }
@@ -81,7 +79,7 @@ impl TargetSink for DiscoveryState {
     }
 
     fn failed(&self, message: String) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.said.lock();
         if said.as_ref() != Some(&message) {
             tracing::warn!(component = %self.ctx.id(), "{message}; keeping the previous targets");
             *said = Some(message.clone());

@@ -11,16 +11,14 @@
 //! }
 //! ```
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::HashMap;
 
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
     relabel::{RelabelRules, RelabelScratch},
 };
+use parking_lot::Mutex;
 use protos::prometheus::LabelSet;
 use support::blocks::rule::{self, RuleBlock};
 
@@ -61,7 +59,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let rules = rule::compile(&arguments.rules)?;
         let memory = ctx.reload_state::<Mutex<TargetRelabelCache>>();
-        let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = memory.lock();
         if memory.rules != arguments.rules {
             *memory = TargetRelabelCache {
                 rules: arguments.rules,

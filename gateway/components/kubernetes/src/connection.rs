@@ -3,11 +3,12 @@
 
 use std::{
     any::Any,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use engine::boxed;
 use kube::Client;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
 use super::{
@@ -58,10 +59,6 @@ pub(crate) struct WatchListener {
     events: WatchEventCounters,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ApiServerConnection {
     /// Returns the existing connection with the same settings, or creates one.
     ///
@@ -74,12 +71,12 @@ impl ApiServerConnection {
             let mut known = connections.iter().filter_map(Weak::upgrade);
             known.find(|connection| connection.origin == origin)
         };
-        if let Some(known) = find(&lock(&CONNECTIONS)) {
+        if let Some(known) = find(&CONNECTIONS.lock()) {
             return Ok(known);
         }
         let places: Arc<WatchRegistry> = Arc::default();
         let client = access.connect(places.clone()).await?;
-        let mut connections = lock(&CONNECTIONS);
+        let mut connections = CONNECTIONS.lock();
         connections.retain(|connection| connection.strong_count() > 0);
         // Another task may have connected in the meantime.
         if let Some(known) = find(&connections) {
@@ -106,7 +103,7 @@ impl ApiServerConnection {
         selector: &WatchSelector,
         watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
     ) -> Arc<SharedWatch<O>> {
-        let mut places = lock(&self.places.0);
+        let mut places = self.places.0.lock();
         places.retain(|place| place.feed.strong_count() > 0);
         let there = places
             .iter()
@@ -130,7 +127,7 @@ impl ApiServerConnection {
 
 impl WatchOpenedListener for WatchRegistry {
     fn opened(&self, path: &str) {
-        let places = lock(&self.0);
+        let places = self.0.lock();
         let there = places.iter().filter(|place| place.path == path);
         let told: Vec<_> = there
             .filter_map(|place| place.status_listener.upgrade())
@@ -157,7 +154,7 @@ impl WatchListener {
 
 impl WatchListeners {
     pub(crate) fn admit(&self, path: &str, listener: &Arc<WatchListener>) {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         known.listeners.push(Arc::downgrade(listener));
         if let Some(problem) = &known.problem {
             listener.board.failed(path, problem.clone());
@@ -177,7 +174,7 @@ impl WatchListeners {
     }
 
     fn notify_listeners(&self, notify_listeners: impl Fn(&WatchListener)) {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         known.listeners.retain(|listener| match listener.upgrade() {
             Some(listener) => {
                 notify_listeners(&listener);
@@ -190,12 +187,12 @@ impl WatchListeners {
 
 impl StatusListener for WatchListeners {
     fn failed(&self, path: &str, message: String) {
-        lock(&self.0).problem = Some(message.clone());
+        self.0.lock().problem = Some(message.clone());
         self.notify_listeners(|listener| listener.board.failed(path, message.clone()));
     }
 
     fn set_healthy(&self, path: &str) {
-        lock(&self.0).problem = None;
+        self.0.lock().problem = None;
         self.notify_listeners(|listener| listener.board.set_healthy(path));
     }
 }

@@ -2,15 +2,16 @@
 
 use std::{
     any::Any,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
 use kube::runtime::watcher::{Error, Event};
+use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    connection::{ApiServerConnection, WatchListener, WatchListeners, lock},
+    connection::{ApiServerConnection, WatchListener, WatchListeners},
     store::{Cacheable, ObjectStore, Reflector},
     watch::{EventHandler, ResourceWatch, StatusListener, WatchedResource},
 };
@@ -117,7 +118,7 @@ impl<O: WatchedResource> SharedWatch<O> {
         listener: WatchListener,
     ) -> StoreHandle<K> {
         let listener = Arc::new(listener);
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         shared.retain(|shared| shared.strong_count() > 0);
         let mut known = shared.iter().filter_map(Weak::upgrade);
         let known = known.find_map(|shared| shared.downcast::<SharedStore<K>>().ok());
@@ -163,7 +164,7 @@ impl<O: WatchedResource> SharedWatch<O> {
         event_sink: impl EventHandler<O>,
         listeners: Arc<WatchListeners>,
     ) -> Arc<WatchSubscription<O>> {
-        let mut known = lock(&self.subscribers.known);
+        let mut known = self.subscribers.known.lock();
         if let Some(problem) = &known.problem {
             listeners.failed(&self.path, problem.clone());
         }
@@ -208,7 +209,7 @@ impl<O> FeedState<O> {
 impl<O: WatchedResource> EventHandler<O> for Arc<WatchSubscribers<O>> {
     fn handle_event(&mut self, event: Event<O>) {
         let begins = matches!(event, Event::Init);
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.has_begun = !begins;
         let subscribers = known.subscribers();
         drop(known);
@@ -221,16 +222,16 @@ impl<O: WatchedResource> EventHandler<O> for Arc<WatchSubscribers<O>> {
     }
 
     fn failed(&mut self, error: &Error) {
-        let subscribers = lock(&self.known).subscribers();
+        let subscribers = self.known.lock().subscribers();
         for subscription in subscribers {
-            lock(&subscription.told).event_sink.failed(error);
+            subscription.told.lock().event_sink.failed(error);
         }
     }
 }
 
 impl<O: WatchedResource> WatchSubscription<O> {
     fn handle_event(&self, event: Event<O>) {
-        let mut told = lock(&self.told);
+        let mut told = self.told.lock();
         told.waits &= !matches!(event, Event::Init);
         if !told.waits {
             told.event_sink.handle_event(event);
@@ -240,7 +241,7 @@ impl<O: WatchedResource> WatchSubscription<O> {
 
 impl<O: WatchedResource> StatusListener for WatchSubscribers<O> {
     fn failed(&self, path: &str, message: String) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.problem = Some(message.clone());
         let subscribers = known.subscribers();
         drop(known);
@@ -250,7 +251,7 @@ impl<O: WatchedResource> StatusListener for WatchSubscribers<O> {
     }
 
     fn set_healthy(&self, path: &str) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.problem = None;
         let subscribers = known.subscribers();
         drop(known);

@@ -5,7 +5,7 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, HashMap},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use k8s_openapi::{
     api::core::v1::{ConfigMap, Secret as SecretObject},
 };
 use kube::{Api, Client, Resource, ResourceExt, api::WatchParams, core::WatchEvent};
+use parking_lot::Mutex;
 use serde::{Deserialize, de::DeserializeOwned};
 use syntax::Secret;
 use tokio::{task::JoinSet, time::timeout};
@@ -206,23 +207,19 @@ impl ReferenceCache {
 
     /// Returns an object's last known state, and starts watching it.
     pub fn find(&self, reference: &ObjectReference) -> ReferenceState {
-        let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.followed.lock();
         let found = followed
             .entry(reference.clone())
             .or_insert_with(|| self.follow(reference));
-        let known = found.known.lock();
-        known.unwrap_or_else(PoisonError::into_inner).known.clone()
+        found.known.lock().known.clone()
     }
 
     /// Returns an error if some object's existence is unknown because of a server failure, which is
     /// not the resource's fault.
     pub fn unanswered(&self) -> Option<ReferenceError> {
-        let followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let followed = self.followed.lock();
         followed.values().find_map(|followed| {
-            let last = followed
-                .known
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let last = followed.known.lock();
             let data = last.known.as_deref().filter(|_| last.is_unanswered)?;
             data.as_ref().err().cloned()
         })
@@ -230,7 +227,7 @@ impl ReferenceCache {
 
     /// Stops watching the objects that are no longer referenced.
     pub fn retain(&self, is_wanted: impl Fn(&ObjectReference) -> bool) {
-        let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.followed.lock();
         followed.retain(|reference, _| is_wanted(reference));
     }
 
@@ -323,7 +320,7 @@ async fn follow<K: HasData>(
             Err(_) => Err(ReferenceError::Timeout(reference.clone(), REQUEST_TIMEOUT)),
         };
         {
-            let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
+            let last = &mut *last.lock();
             // Keep the last good data until the server reports a change.
             let stays =
                 data.is_err() && !is_gone && last.known.as_ref().is_some_and(|it| it.is_ok());

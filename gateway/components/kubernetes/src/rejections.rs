@@ -284,11 +284,12 @@ mod tests {
     use std::{
         collections::{BTreeMap, btree_map::Entry},
         convert::Infallible,
-        sync::{Arc, Mutex},
+        sync::Arc,
     };
 
     use http::{Method, Request, Response};
     use kube::client::Body;
+    use parking_lot::Mutex;
     use serde_json::Value;
 
     use super::*;
@@ -323,7 +324,7 @@ mod tests {
             let body = body.collect_bytes().await.unwrap();
             let mut body: Value = serde_json::from_slice(&body).unwrap();
             let path = head.uri.path().to_owned();
-            let mut events = self.events.lock().unwrap();
+            let mut events = self.events.lock();
             let (code, respond): (u16, Value) = if path.ends_with("/selfsubjectaccessreviews") {
                 let attributes = &body["spec"]["resourceAttributes"];
                 assert_eq!(attributes["group"], "events.k8s.io");
@@ -385,7 +386,7 @@ mod tests {
         refusals.are(vec![refusal("no port")]);
         server.wait_for_requests("POST 201", 3).await;
         let event = || {
-            let events = server.events.lock().unwrap();
+            let events = server.events.lock();
             assert_eq!(events.len(), 1);
             let (path, event) = events.first_key_value().unwrap();
             (path.clone(), event.clone())
@@ -415,7 +416,7 @@ mod tests {
         // A different problem is a new event.
         refusals.are(vec![refusal(&"long".repeat(1000))]);
         server.wait_for_requests("POST 201", 4 + 2 * 3).await;
-        let events = server.events.lock().unwrap();
+        let events = server.events.lock();
         let mut notes = events.values().map(|event| event["note"].as_str().unwrap());
         assert!(events.len() == 2 && notes.any(|note| note.len() == NOTE_MAX));
     }
@@ -428,6 +429,6 @@ mod tests {
         server.wait_for_requests("POST 201", 1).await;
         refusals.are(vec![refusal("no name")]);
         server.wait_for_requests("POST 201", 2).await;
-        assert!(server.events.lock().unwrap().is_empty());
+        assert!(server.events.lock().is_empty());
     }
 }

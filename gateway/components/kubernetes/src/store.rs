@@ -4,7 +4,7 @@ use std::{
     any::Any,
     collections::{HashSet, hash_map::Entry},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -14,6 +14,7 @@ use kube::{
     Resource, ResourceExt,
     runtime::watcher::{self, Event},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{
@@ -108,7 +109,7 @@ impl<K> ObjectStore<K> {
     }
 
     fn objects(&self) -> MutexGuard<'_, Objects<K>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.objects.lock()
     }
 }
 

@@ -22,10 +22,7 @@ mod profiles;
 pub mod self_profile;
 mod targets;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -36,6 +33,7 @@ use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health},
 };
+use parking_lot::Mutex;
 use profiler::{DemangleMode, ProfileSnapshot, Profiler, explain_start_error};
 use profiles::{EncodedProfile, RenderOptions};
 use prometheus_client::{
@@ -515,7 +513,7 @@ impl Component {
 impl ReloadState {
     /// Stores a session and returns the previous one.
     fn put(&self, sampling: Option<SamplingSession>) -> Option<SamplingSession> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         std::mem::replace(&mut *kept, sampling)
     }
 }

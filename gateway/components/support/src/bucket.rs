@@ -1,7 +1,6 @@
 //! Token bucket rate limiting.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A token bucket.
@@ -25,7 +24,7 @@ impl TokenBucket {
 
     /// Takes a token. Returns false if the bucket is empty.
     pub fn take(&self) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (tokens, since) = *state;
         let now = Instant::now();
         let more = (now - since).as_secs_f64() * self.per_second;
@@ -37,7 +36,7 @@ impl TokenBucket {
 
     /// Whether the bucket has refilled completely.
     pub fn is_full(&self) -> bool {
-        let (tokens, since) = *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (tokens, since) = *self.state.lock();
         tokens + since.elapsed().as_secs_f64() * self.per_second >= self.capacity
     }
 }

@@ -1,11 +1,9 @@
 //! The wall clock for telemetry timestamps.
 
-use std::{
-    sync::{Mutex, OnceLock, PoisonError},
-    time::SystemTime,
-};
+use std::{sync::OnceLock, time::SystemTime};
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A simulated time and when it was set. It advances with tokio's clock, and is never set in a
@@ -18,7 +16,7 @@ pub fn set(time: SystemTime) {
 
     let new = (time, Instant::now());
     let set = SET.get_or_init(|| Mutex::new(new));
-    *set.lock().unwrap_or_else(PoisonError::into_inner) = new;
+    *set.lock() = new;
 }
 
 /// The current time.
@@ -26,7 +24,7 @@ pub fn now() -> SystemTime {
     let Some(set) = SET.get() else {
         return SystemTime::now();
     };
-    let (time, at) = *set.lock().unwrap_or_else(PoisonError::into_inner);
+    let (time, at) = *set.lock();
     time + at.elapsed()
 }
 

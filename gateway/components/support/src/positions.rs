@@ -3,12 +3,10 @@
 //! A position is a set of WAL counters: a key that identifies the target, and its offsets. They are
 //! updated in the same commit as the entries, so a position is never ahead of or behind the data.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::HashMap;
 
 use engine::boxed;
+use parking_lot::Mutex;
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct PositionStore<const N: usize> {
@@ -74,7 +72,7 @@ impl<const N: usize> PositionStore<N> {
         let count = keys.max().map_or(0, |last: usize| last + 1);
         let slots = (0..count).map(|number| positions.slot(number));
         let slots = slots.collect::<Result<Vec<_>, _>>()?;
-        *positions.lock() = PositionSlots::new(slots);
+        *positions.slots.lock() = PositionSlots::new(slots);
         Ok(positions)
     }
 
@@ -94,16 +92,12 @@ impl<const N: usize> PositionStore<N> {
         })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, PositionSlots<N>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the position for `key`, which must not be 0.
     ///
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
     pub fn of(&self, key: u64) -> Result<TargetPosition<N>, wal::Error> {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let slots = &mut *slots;
         let at = match slots.by_key.get(&key) {
             Some(at) => *at,
@@ -125,7 +119,7 @@ impl<const N: usize> PositionStore<N> {
 
     /// Removes the positions for which `keep` returns false.
     pub fn retain(&self, mut keep: impl FnMut(u64, [u64; N]) -> bool) {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let slots = &mut *slots;
         for (at, slot) in slots.all.iter_mut().enumerate() {
             let key = slot.thing();

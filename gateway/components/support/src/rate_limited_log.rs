@@ -1,11 +1,8 @@
 //! Rate limits the logging of errors that can occur for every item.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Minimum time between log messages with the same key.
@@ -26,7 +23,7 @@ impl RateLimitedLog {
     /// Records an occurrence. If it should be logged, returns the number of occurrences since the
     /// last message.
     pub fn count(&self, what: &str, now: Instant) -> Option<u64> {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.0.lock();
         if let Some(told) = told.get_mut(what) {
             told.since += 1;
             if now.saturating_duration_since(told.at) < LOG_INTERVAL {

@@ -1,14 +1,12 @@
 //! Cached relabeling for log streams and profiles, whose label sets repeat.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
 use engine::{
     batch::Labels,
     relabel::{RelabelRules, RelabelScratch},
 };
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::LabelSet;
 
@@ -93,7 +91,7 @@ impl Relabeller {
     pub fn begin(&self) -> RelabelGuard<'_> {
         RelabelGuard {
             relabeller: self,
-            known: self.known.lock().unwrap_or_else(PoisonError::into_inner),
+            known: self.known.lock(),
         }
     }
 }

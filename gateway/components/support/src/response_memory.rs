@@ -2,10 +2,9 @@
 //!
 //! The budget is a task-local value, so that every client that the operation uses is covered.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use engine::batch::{BudgetExhausted, MemoryBudget, MemoryReservation};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 tokio::task_local! {
@@ -29,10 +28,7 @@ pub fn scope<F: Future>(budget: MemoryBudget, operation: F) -> impl Future<Outpu
 /// Fails if they do not fit in the budget.
 pub fn retain(items: &[Value]) -> Result<(), BudgetExhausted> {
     let charge = |memory: &OperationMemory| {
-        let mut retained = memory
-            .retained
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut retained = memory.retained.lock();
         retained.grow(items.iter().map(value_size).sum::<usize>() as u64)
     };
     OPERATION.try_with(charge).unwrap_or(Ok(()))

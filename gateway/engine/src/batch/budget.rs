@@ -7,10 +7,12 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Tenant, TenantWeights};
 
@@ -153,8 +155,7 @@ impl MemoryBudget {
     }
 
     fn tenants(&self) -> MutexGuard<'_, HashMap<Tenant, u64>> {
-        let tenants = self.shared.tenants.lock();
-        tenants.unwrap_or_else(PoisonError::into_inner)
+        self.shared.tenants.lock()
     }
 }
 

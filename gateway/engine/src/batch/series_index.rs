@@ -5,9 +5,10 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use protos::prometheus::{self, Labels, SeriesView, Written};
 use xxhash_rust::{xxh3::xxh3_128_with_seed, xxh64::xxh64};
 
@@ -142,7 +143,7 @@ fn cache_key(frame: &OtlpFrame) -> Option<u128> {
 }
 
 fn lock_cache() -> MutexGuard<'static, IndexCache> {
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+    CACHE.lock()
 }
 
 #[derive(Default)]

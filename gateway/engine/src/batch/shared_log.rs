@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, SystemTime},
@@ -11,6 +11,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Refusal, StagedWrites};
@@ -173,8 +174,6 @@ impl SharedLogSlot {
     }
 
     fn lock_endpoints(&self) -> MutexGuard<'_, HashMap<Arc<str>, EndpointInList>> {
-        self.endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.endpoints.lock()
     }
 }

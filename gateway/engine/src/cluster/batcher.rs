@@ -4,12 +4,9 @@
 //! requests as were pending when the previous call ended, because their clients are likely to send
 //! again. Requests that never overlap are not delayed.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -119,7 +116,7 @@ impl<T: Batchable> RequestBatcher<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, BatcherState<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,12 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 
+use parking_lot::Mutex;
 use ring::{Member, View};
 
 use super::{MinimumSize, admission::ClusterAdmission};
@@ -47,7 +45,7 @@ impl MembershipEvents {
         let conflicts = conflicts.filter(|name| !before.conflicts().contains(name));
         add(&self.conflicts, conflicts.count());
 
-        let mut backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backlogs = self.backlogs.lock();
         backlogs.retain(|name, _| after.missing().contains(name));
         backlogs.extend(
             after
@@ -58,7 +56,7 @@ impl MembershipEvents {
 
     /// The last reported backlogs of the members that are missing from `view`.
     pub(super) fn missing_backlogs(&self, view: &View) -> BTreeMap<String, u64> {
-        let backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        let backlogs = self.backlogs.lock();
         view.missing()
             .iter()
             .filter_map(|name| Some((name.clone(), *backlogs.get(name)?)))

@@ -1,12 +1,8 @@
 //! The registry of components that accept requests from peers.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    future::Future,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, fmt, future::Future, pin::Pin, sync::Arc};
+
+use parking_lot::Mutex;
 
 use super::{PeerAck, PeerRequest};
 use crate::batch::{MemoryReservation, Refusal};
@@ -49,7 +45,9 @@ pub struct HandlerGuard {
 impl PeerHandlers {
     /// Registers a component's handler, replacing any previous one.
     pub(super) fn open(&self, component: &str, handler: Arc<dyn PeerHandler>) -> HandlerGuard {
-        self.lock().insert(component.to_owned(), handler.clone());
+        self.open
+            .lock()
+            .insert(component.to_owned(), handler.clone());
         HandlerGuard {
             handlers: self.clone(),
             component: component.to_owned(),
@@ -63,20 +61,16 @@ impl PeerHandlers {
     ///
     /// If it has none, because this node runs a different configuration or is reloading.
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
-        self.lock().get(component).cloned().ok_or_else(|| {
+        self.open.lock().get(component).cloned().ok_or_else(|| {
             let message = format!("{component} {NO_HANDLER}");
             Refusal::unavailable("no_peer_handler", message)
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<dyn PeerHandler>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for HandlerGuard {
     fn drop(&mut self) {
-        let mut open = self.handlers.lock();
+        let mut open = self.handlers.open.lock();
         // A replaced component may stop after its successor has registered.
         if open
             .get(&self.component)

@@ -2,14 +2,9 @@
 
 mod startup;
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use ring::{
     Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
     Member, Ring, RingKey, State, View,
@@ -566,14 +561,11 @@ impl NodeState {
     }
 
     fn admission(&self) -> ClusterAdmission {
-        *self
-            .admission
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.admission.lock()
     }
 
     fn previous(&self) -> MutexGuard<'_, Option<PreviousRing>> {
-        self.previous.lock().unwrap_or_else(PoisonError::into_inner)
+        self.previous.lock()
     }
 
     /// The audit results by component.
@@ -588,7 +580,7 @@ impl NodeState {
     }
 
     fn audits<T>(&self, action: impl FnOnce(&mut BTreeMap<String, OwnershipAudit>) -> T) -> T {
-        action(&mut self.audits.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.audits.lock())
     }
 
     fn audit(&self, view: &View) {
@@ -606,13 +598,7 @@ impl NodeState {
         let admission = self
             .admission()
             .next(self.wait, admitted_size(view), Instant::now());
-        let before = std::mem::replace(
-            &mut *self
-                .admission
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-            admission,
-        );
+        let before = std::mem::replace(&mut *self.admission.lock(), admission);
         if before != admission {
             log_admission(admission, admitted_size(view), self.wait);
         }

@@ -1,16 +1,12 @@
 //! The client and server for peer requests: gRPC over mutual TLS, with certificate fingerprints
 //! distributed through the encrypted gossip.
 
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
+use parking_lot::Mutex;
 use ring::{Member, View};
 use tokio::{
     sync::{oneshot, watch},
@@ -150,10 +146,7 @@ impl PeerClient {
             .and_then(peer_endpoint)
             .ok_or_else(|| format!("member {name} has no known peer address"))?;
 
-        let mut connections = self
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         let is_present = connections.get(name).is_some_and(|connection| {
             (connection.address, connection.certificate) == (address, certificate)
         });

@@ -17,7 +17,7 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -25,6 +25,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use ring::RingKey;
 
@@ -111,7 +112,7 @@ impl StateTransfer {
             return Self(None);
         }
 
-        let mut transfers = lock(&cluster.transfers.0);
+        let mut transfers = cluster.transfers.0.lock();
         transfers.retain(|_, transfer| transfer.strong_count() > 0);
         if let Some(transfer) = transfers.get(component).and_then(Weak::upgrade) {
             return Self(Some(transfer));
@@ -230,7 +231,9 @@ impl ComponentTransfer {
 impl ClusterNode {
     /// Whether a component has called [`StateTransfer::with_batch_keys`].
     pub fn needs_batch_keys(&self) -> bool {
-        lock(&self.transfers.0)
+        self.transfers
+            .0
+            .lock()
             .values()
             .filter_map(Weak::upgrade)
             .any(|transfer| transfer.needs_batch_keys.load(Ordering::Relaxed))
@@ -240,7 +243,7 @@ impl ClusterNode {
 impl TransferRegistry {
     /// Exports the state of all components, after this node has left the ring.
     pub(super) async fn export_all(&self) {
-        let transfers: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
+        let transfers: Vec<_> = self.0.lock().values().filter_map(Weak::upgrade).collect();
         join_all(transfers.iter().map(|transfer| transfer.finish_exports())).await;
     }
 }
@@ -258,8 +261,4 @@ fn other_owner_of(owners: &OwnershipSnapshot, key: RingKey) -> Option<&str> {
 fn is_in_ring(owners: &OwnershipSnapshot, member: &str) -> bool {
     let ring = owners.ring();
     ring.is_some_and(|ring| ring.members().iter().any(|name| name == member))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,8 @@
 //! Measures the throughput of this node's shard and finds its heavy keys.
 
-use std::{
-    cmp::Reverse,
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use ring::{HEAVY_MAX, HEAVY_PART, RingKey, ShardWorkload};
 
 /// Maximum keys tracked per window. Frequent keys are likely to be among the first.
@@ -96,7 +92,7 @@ impl Workload {
 
     fn with(&self, action: impl FnOnce(&mut LoadWindows)) {
         if let Some(windows) = &self.0 {
-            action(&mut windows.lock().unwrap_or_else(PoisonError::into_inner));
+            action(&mut windows.lock());
         }
     }
 }

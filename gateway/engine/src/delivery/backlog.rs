@@ -3,12 +3,12 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use futures::TryFutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, RwLock},
     task::{JoinError, JoinSet},
@@ -123,7 +123,7 @@ impl InputBacklog {
             |error: JoinError| ComponentError::from(error).context("a worker failed");
 
         loop {
-            for (key, queue) in self.lock().iter() {
+            for (key, queue) in self.queues.lock().iter() {
                 if !running.contains_key(key) {
                     let worker = RunningWorker::new(queue.clone(), stop.child_token());
                     let work = work(key.clone(), queue.clone(), worker.stop.clone());
@@ -173,7 +173,7 @@ impl InputBacklog {
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         if self.ctx.services().ledger().retire_queue(&name).await {
             self.lock_charges().remove(key);
-            self.lock().remove(key);
+            self.queues.lock().remove(key);
         }
     }
 
@@ -192,7 +192,7 @@ impl InputBacklog {
         for (key, stats) in own {
             if is_crowded && !stats.opened && stats.records == 0 {
                 let _opening = self.opening.write().await;
-                let is_open = self.lock().contains_key(&key);
+                let is_open = self.queues.lock().contains_key(&key);
                 if !is_open {
                     self.ctx.services().ledger().retire_queue(&stats.name).await;
                 }
@@ -219,7 +219,7 @@ impl InputBacklog {
 
     /// The queue of a signal and a tenant, which is opened on first use.
     async fn queue(&self, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
-        if let Some(queue) = self.lock().get(key) {
+        if let Some(queue) = self.queues.lock().get(key) {
             return Ok(queue.clone());
         }
         let _opening = self.opening.read().await;
@@ -238,7 +238,7 @@ impl InputBacklog {
         charge.set_active(true);
         self.lock_charges().insert(key.clone(), charge);
 
-        self.lock().insert(key.clone(), queue.clone());
+        self.queues.lock().insert(key.clone(), queue.clone());
         self.opened.notify_one();
         Ok(queue)
     }
@@ -319,7 +319,7 @@ impl InputBacklog {
             tenant: tenant.clone(),
         };
         let is_crowded = {
-            let queues = self.lock();
+            let queues = self.queues.lock();
             queues.len() >= QUEUES_MAX && !queues.contains_key(&key)
         };
         if is_crowded {
@@ -331,7 +331,7 @@ impl InputBacklog {
         }
 
         // Held until the queue has its own charge, because many can be created at the same time.
-        let is_new = !self.lock().contains_key(&key);
+        let is_new = !self.queues.lock().contains_key(&key);
         let memory = self.ctx.services().queue_memory();
         let _charge = is_new
             .then(|| memory.admit_queue(self.ctx.id(), tenant))
@@ -393,7 +393,7 @@ impl InputBacklog {
             signal,
             tenant: tenant.clone(),
         };
-        let queue = self.lock().get(&key).cloned();
+        let queue = self.queues.lock().get(&key).cloned();
         let wal = self.ctx.services().wal();
         let find = || wal.find_queue(&key.queue_name(self.ctx.id(), QueueLocation::First));
         queue
@@ -402,12 +402,7 @@ impl InputBacklog {
     }
 
     fn lock_charges(&self) -> MutexGuard<'_, HashMap<QueueKey, QueueCharge>> {
-        self.charges.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, wal::Queue>> {
-        // A panic cannot leave the map partly updated.
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.charges.lock()
     }
 }
 

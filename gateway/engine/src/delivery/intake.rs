@@ -1,12 +1,9 @@
 //! The start of every pipeline: a source submits a batch and learns when it is durable.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tracing::{Instrument, Span, debug_span};
 
 use super::{OnFull, batch_of, dedup};
@@ -505,7 +502,7 @@ impl Intake {
             .ledger()
             .give_up(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {
             *warned = Some(now);
             tracing::error!(

@@ -15,12 +15,13 @@ mod stall;
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use self::stall::StallTracker;
@@ -298,14 +299,10 @@ impl RecordOrder {
     }
 
     fn stalls(&self) -> MutexGuard<'_, StallTracker> {
-        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stalls.lock()
     }
 
     fn outage_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.pair
-            .order
-            .outage_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.pair.order.outage_at.lock()
     }
 }

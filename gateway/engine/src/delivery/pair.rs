@@ -14,9 +14,11 @@
 //! [parked queues](super::parking).
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
+
+use parking_lot::Mutex;
 
 use super::{
     order::PairOrder,
@@ -186,10 +188,7 @@ impl QueuePair {
     /// Makes this pair wait until `predecessor` is empty, if the payload format is ordered.
     pub(super) fn wait_behind(&self, predecessor: Arc<Self>) {
         if self.payload_format.is_ordered() {
-            let mut predecessors = self
-                .predecessors
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut predecessors = self.predecessors.lock();
             predecessors.push(predecessor);
         }
     }
@@ -201,7 +200,7 @@ impl QueuePair {
         wal: &wal::Wal,
         location: QueueLocation,
     ) -> Result<(), wal::Error> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.inherited.iter().all(|(known, _)| *known != location) {
             let limits = wal::QueueLimits::default();
             let queue = open_queue(wal, &self.component, &self.key, location, limits)?;
@@ -259,6 +258,7 @@ impl QueuePair {
         match location {
             QueueLocation::Parked(level) => self.parked.remove(level),
             _ => self
+                .state
                 .lock()
                 .inherited
                 .retain(|(known, _)| *known != location),
@@ -270,7 +270,7 @@ impl QueuePair {
         &self,
         location: QueueLocation,
     ) -> Vec<(QueueLocation, SystemTime)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let own = location
             .is_inherited()
             .then_some((QueueLocation::First, &state.first));
@@ -304,7 +304,7 @@ impl QueuePair {
 
     /// The queue that receives new data.
     pub(super) fn intake(&self) -> wal::Queue {
-        let state = self.lock();
+        let state = self.state.lock();
         state.queue(state.current).unwrap_or(&state.first).clone()
     }
 
@@ -312,7 +312,7 @@ impl QueuePair {
     pub(super) fn queues(&self) -> Vec<(QueueLocation, wal::Queue)> {
         let parked = self.parked.queues().into_iter();
         let parked = parked.map(|(level, queue)| (QueueLocation::Parked(level), queue));
-        let state = self.lock();
+        let state = self.state.lock();
         let first = (QueueLocation::First, state.first.clone());
         let second = state.second.clone();
         let second = second.map(|queue| (QueueLocation::Second, queue));
@@ -325,7 +325,7 @@ impl QueuePair {
     }
 
     fn role(&self, location: QueueLocation) -> QueueRole {
-        let state = self.lock();
+        let state = self.state.lock();
         match state
             .queue(location.other())
             .map(wal::Queue::pending_records)
@@ -340,10 +340,7 @@ impl QueuePair {
     /// become too old for the backend.
     fn must_wait(&self, location: QueueLocation) -> bool {
         {
-            let mut predecessors = self
-                .predecessors
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut predecessors = self.predecessors.lock();
             predecessors.retain(|predecessor| predecessor.has_deliverable_data());
             if !predecessors.is_empty() {
                 return true;
@@ -352,7 +349,7 @@ impl QueuePair {
         let OvertakePolicy::Before(age_max) = self.payload_format.passing() else {
             return false;
         };
-        let state = self.lock();
+        let state = self.state.lock();
         let other = state.queue(location.other());
         location == state.current
             && other
@@ -368,7 +365,7 @@ impl QueuePair {
             OvertakePolicy::Before(age_max) => age_max,
             OvertakePolicy::Always => Duration::MAX,
         };
-        let state = self.lock();
+        let state = self.state.lock();
         let Some(queue) = state.queue(location).filter(|_| location == state.current) else {
             return false;
         };
@@ -388,7 +385,7 @@ impl QueuePair {
     /// Redirects new data to the other queue. Blocks if that queue must be created.
     fn split(&self, wal: &wal::Wal, location: QueueLocation) -> Result<(), wal::Error> {
         let mut opened = None;
-        if location.other() == QueueLocation::Second && self.lock().second.is_none() {
+        if location.other() == QueueLocation::Second && self.state.lock().second.is_none() {
             opened = Some(open_queue(
                 wal,
                 &self.component,
@@ -397,7 +394,7 @@ impl QueuePair {
                 self.limits,
             )?);
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(second) = opened {
             state.first.share_budget(&second)?;
             state.second = Some(second);
@@ -405,10 +402,6 @@ impl QueuePair {
         }
         state.current = location.other();
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PairState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

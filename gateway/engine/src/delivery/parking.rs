@@ -16,10 +16,10 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
 
+use parking_lot::Mutex;
 use protos::Signal;
 use tokio::time::Instant;
 
@@ -96,7 +96,7 @@ impl ParkedQueues {
 
     /// Adds the queue of a level, unless that level is open. Returns whether it did.
     pub(super) fn insert(&self, level: u64, queue: wal::Queue) -> bool {
-        let mut levels = self.lock();
+        let mut levels = self.levels.lock();
         let is_new = !levels.contains_key(&level);
         levels.entry(level).or_insert_with(|| ParkedLevel {
             queue,
@@ -109,15 +109,18 @@ impl ParkedQueues {
     }
 
     pub(super) fn remove(&self, level: u64) {
-        self.lock().remove(&level);
+        self.levels.lock().remove(&level);
     }
 
     pub(super) fn queue(&self, level: u64) -> Option<wal::Queue> {
-        self.lock().get(&level).map(|parked| parked.queue.clone())
+        self.levels
+            .lock()
+            .get(&level)
+            .map(|parked| parked.queue.clone())
     }
 
     pub(super) fn queues(&self) -> Vec<(u64, wal::Queue)> {
-        let levels = self.lock();
+        let levels = self.levels.lock();
         let queue = |(level, parked): (&u64, &ParkedLevel)| (*level, parked.queue.clone());
         levels.iter().map(queue).collect()
     }
@@ -134,6 +137,7 @@ impl ParkedQueues {
     pub(super) fn holds_any(&self, below: QueueLocation) -> bool {
         let mut holds_any = false;
         for (level, parked) in self
+            .levels
             .lock()
             .iter_mut()
             .filter(|(level, _)| is_below(**level, below))
@@ -150,7 +154,7 @@ impl ParkedQueues {
     /// For each of these origins that a level below this one holds, the level with its newest data.
     pub(super) fn holders(&self, below: QueueLocation, origins: &[u64]) -> HashMap<u64, u64> {
         let mut holders = HashMap::new();
-        let levels = self.lock();
+        let levels = self.levels.lock();
         let mut deeper: Vec<_> = levels
             .iter()
             .filter(|(level, _)| is_below(**level, below))
@@ -170,7 +174,7 @@ impl ParkedQueues {
 
     /// Whether a level has space to index these origins.
     pub(super) fn can_hold(&self, level: u64, mut origins: impl Iterator<Item = u64>) -> bool {
-        let mut levels = self.lock();
+        let mut levels = self.levels.lock();
         let Some(parked) = levels.get_mut(&level) else {
             return true;
         };
@@ -189,7 +193,7 @@ impl ParkedQueues {
 
     /// Whether a level has ordered data that the backend is not known to fail on.
     pub(super) fn has_deliverable(&self) -> bool {
-        self.lock().iter().any(|(level, parked)| {
+        self.levels.lock().iter().any(|(level, parked)| {
             self.keeps_order(*level) && !parked.is_failing && parked.queue.pending_records() > 0
         })
     }
@@ -197,7 +201,7 @@ impl ParkedQueues {
     /// Records that items of these origins were committed to a level.
     pub(super) fn hold(&self, level: u64, origins: impl IntoIterator<Item = u64>) {
         if self.keeps_order(level)
-            && let Some(parked) = self.lock().get_mut(&level)
+            && let Some(parked) = self.levels.lock().get_mut(&level)
         {
             parked.add_origins(origins, parked.queue.end());
         }
@@ -207,7 +211,12 @@ impl ParkedQueues {
     pub(super) fn index(&self) -> Result<(), wal::Error> {
         for (level, queue) in self.queues() {
             let end = queue.end();
-            let indexed_end = || self.lock().get(&level).map(|parked| parked.indexed_end);
+            let indexed_end = || {
+                self.levels
+                    .lock()
+                    .get(&level)
+                    .map(|parked| parked.indexed_end)
+            };
 
             while self.keeps_order(level)
                 && queue.pending_records() > 0
@@ -217,11 +226,11 @@ impl ParkedQueues {
                 for (position, record) in records {
                     let origins = self.read_origins(&record);
                     let record_end = wal::Position::from_sequence(position.sequence() + 1);
-                    if let Some(parked) = self.lock().get_mut(&level) {
+                    if let Some(parked) = self.levels.lock().get_mut(&level) {
                         parked.add_origins(origins, record_end);
                     }
                 }
-                if let Some(parked) = self.lock().get_mut(&level) {
+                if let Some(parked) = self.levels.lock().get_mut(&level) {
                     parked.indexed_end = parked.indexed_end.max(next.unwrap_or(end));
                 }
             }
@@ -241,7 +250,7 @@ impl ParkedQueues {
 
     /// Delays the first attempt of an empty level. One with data has a backoff of its own.
     pub(super) fn delay(&self, level: u64, delay: Duration) {
-        if let Some(parked) = self.lock().get_mut(&level)
+        if let Some(parked) = self.levels.lock().get_mut(&level)
             && parked.queue.pending_records() == 0
         {
             parked.not_before = Some(Instant::now() + delay);
@@ -250,18 +259,18 @@ impl ParkedQueues {
 
     /// When the consumer of a level may make its next attempt, if it was delayed.
     pub(super) fn not_before(&self, level: u64) -> Option<Instant> {
-        self.lock().get(&level)?.not_before
+        self.levels.lock().get(&level)?.not_before
     }
 
     pub(super) fn record_failure(&self, level: u64) {
-        if let Some(parked) = self.lock().get_mut(&level) {
+        if let Some(parked) = self.levels.lock().get_mut(&level) {
             parked.is_failing = true;
         }
     }
 
     /// Records that a level delivers again, in which case the deeper ones may do so too.
     pub(super) fn record_recovery(&self, level: u64) {
-        for (_, parked) in self.lock().range_mut(level..) {
+        for (_, parked) in self.levels.lock().range_mut(level..) {
             parked.is_failing = false;
         }
     }
@@ -273,7 +282,7 @@ impl ParkedQueues {
             return false;
         }
 
-        let levels = self.lock();
+        let levels = self.levels.lock();
         let deliverable = levels
             .iter()
             .filter(|(level, _)| is_below(**level, location))
@@ -287,10 +296,6 @@ impl ParkedQueues {
                     && oldest + BACKLOG_LEAD_MAX < SystemTime::now()
             })
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, ParkedLevel>> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,8 @@
 //! Derives an exporter's health from the queues that are stuck, across all of its destinations.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
 
 use crate::graph::{ComponentContext, Health};
 
@@ -16,14 +15,14 @@ pub struct BlockedQueues {
 impl BlockedQueues {
     /// Marks a queue as stuck, and the component as unhealthy.
     pub(super) fn begin(&self, ctx: &ComponentContext, queue: &str, reason: String) {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         lanes.insert(queue.to_owned(), reason.clone());
         ctx.report(Health::unhealthy(reason));
     }
 
     /// Clears the mark. The component is healthy again when no other queue is stuck.
     pub(super) fn end(&self, ctx: &ComponentContext, queue: &str) {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         if lanes.remove(queue).is_some() {
             ctx.report(match lanes.values().next() {
                 None => Health::healthy("delivering data"),

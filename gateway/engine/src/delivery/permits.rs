@@ -2,9 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, Once, PoisonError},
+    sync::{Arc, Once},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
@@ -58,7 +59,7 @@ pub(crate) struct RequestPermit {
 impl Drop for RequestPermit {
     fn drop(&mut self) {
         if let Some((left, next)) = &self.rest_of_turn
-            && let Some(next) = next.lock().unwrap_or_else(PoisonError::into_inner).take()
+            && let Some(next) = next.lock().take()
             && let Some(permit) = self.destination.take()
         {
             // If no request is waiting, this returns the permit to the destination.
@@ -85,7 +86,6 @@ impl DestinationPermits {
         let permits = self
             .by_rank
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .entry(rank)
             .or_insert_with(|| Arc::new(Semaphore::new(RANK_PERMITS)))
             .clone();
@@ -154,10 +154,7 @@ impl QueuePermits {
 
         let reused = async {
             let (sender, receiver) = oneshot::channel();
-            *self
-                .next_request
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(sender);
+            *self.next_request.lock() = Some(sender);
             receiver.await
         };
 

@@ -5,12 +5,13 @@ mod supervisor;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
@@ -279,7 +280,11 @@ impl QueueSender {
                 self.pair(&key).await?;
             } else if stats.items > 0 && self.name.inherits(wal, owner) {
                 let owner: Arc<str> = owner.into();
-                if lock(&self.queues).contains_key(&(owner.clone(), key.clone())) {
+                if self
+                    .queues
+                    .lock()
+                    .contains_key(&(owner.clone(), key.clone()))
+                {
                     continue;
                 }
                 tracing::info!(
@@ -292,7 +297,7 @@ impl QueueSender {
         }
 
         for (owned, location) in additional {
-            let pair = lock(&self.queues).get(&owned).cloned();
+            let pair = self.queues.lock().get(&owned).cloned();
             match pair {
                 Some(pair) if location.is_parked() => {
                     drop(pair.open_parked(wal, location.level())?)
@@ -311,7 +316,7 @@ impl QueueSender {
 
     async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
         let owned = (owner, key.clone());
-        if let Some(pair) = lock(&self.queues).get(&owned) {
+        if let Some(pair) = self.queues.lock().get(&owned) {
             return Ok(pair.clone());
         }
         let charge = self.ctx.services().queue_memory().charge_queue(&owned.0);
@@ -322,7 +327,7 @@ impl QueueSender {
     async fn admit_pair(&self, key: QueueKey) -> Result<Arc<QueuePair>, Refusal> {
         let owned = (self.name(), key);
         let (owner, QueueKey { tenant, .. }) = &owned;
-        let existing = lock(&self.queues).get(&owned).cloned();
+        let existing = self.queues.lock().get(&owned).cloned();
         if let Some(pair) = existing {
             pair.charge.admit_data(tenant)?;
             return Ok(pair);
@@ -371,7 +376,7 @@ impl QueueSender {
                 .attach_queue(&owned.1.tenant, &queue);
         }
 
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         if let Some(pair) = queues.get(&owned) {
             // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
@@ -384,7 +389,7 @@ impl QueueSender {
     /// Simulates reaching the limit on the number of queues.
     #[cfg(test)]
     pub(super) fn fill(&self, tenant: &Tenant) {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         let Some(pair) = queues.values().next().cloned() else {
             return;
         };
@@ -398,7 +403,7 @@ impl QueueSender {
 
     /// Whether `key` needs a new queue and the limit on queues has been reached.
     fn is_crowded(&self, key: &QueueKey) -> bool {
-        let queues = lock(&self.queues);
+        let queues = self.queues.lock();
         queues.len() >= QUEUES_MAX && !queues.contains_key(&(self.name(), key.clone()))
     }
 
@@ -657,9 +662,4 @@ fn plain_frame(body: Bytes) -> OtlpFrame {
         plain_length: body.len() as u64,
         bytes: body,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // A panic cannot leave the map partly updated.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,13 +10,14 @@ mod simulation;
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protos::{
     Signal,
     otlp::{
@@ -79,12 +80,12 @@ impl ScriptedBackend {
 
     /// The accepted records, in order.
     fn taken(&self) -> Vec<u64> {
-        self.taken.lock().unwrap().clone()
+        self.taken.lock().clone()
     }
 
     /// All attempts, as the tenant and the record numbers.
     fn attempts(&self) -> Vec<(String, Vec<u64>)> {
-        let requests = self.requests.lock().unwrap();
+        let requests = self.requests.lock();
         requests
             .iter()
             .map(|request| (request.tenant.to_string(), request_numbers(request)))
@@ -109,7 +110,7 @@ impl Destination for ScriptedBackend {
             let is_bad = numbers.iter().any(|number| self.bad.contains(number));
             let breaks = numbers.iter().any(|number| self.breaks.contains(number));
             let repeated = request.again;
-            self.requests.lock().unwrap().push(request);
+            self.requests.lock().push(request);
 
             if breaks {
                 return DeliveryVerdict::Failed {
@@ -136,10 +137,10 @@ impl Destination for ScriptedBackend {
                 };
             }
 
-            let verdict = self.verdicts.lock().unwrap().pop_front();
+            let verdict = self.verdicts.lock().pop_front();
             let verdict = verdict.unwrap_or(DeliveryVerdict::Delivered);
             if verdict == DeliveryVerdict::Delivered {
-                self.taken.lock().unwrap().extend(numbers);
+                self.taken.lock().extend(numbers);
             }
             verdict
         })
@@ -871,7 +872,7 @@ async fn without_a_queue_the_client_gets_the_backend_response() {
     assert_eq!(busy.kind, RefusalKind::Unavailable { retry_after: wait });
     let bad = rig.submit("", logs([3]), 1).await.unwrap_err();
     assert_eq!((bad.kind, &*bad.message), (RefusalKind::Invalid, "bad"));
-    let requests = backend.requests.lock().unwrap().clone();
+    let requests = backend.requests.lock().clone();
     assert!(
         requests
             .iter()
@@ -904,7 +905,7 @@ async fn frame_in_the_destination_codec_is_not_recompressed() {
         .unwrap();
     rig.run();
     rig.drained("").await;
-    assert_eq!(backend.requests.lock().unwrap()[0].frame, frame);
+    assert_eq!(backend.requests.lock()[0].frame, frame);
     rig.end().await;
 }
 

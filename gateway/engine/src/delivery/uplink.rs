@@ -9,14 +9,10 @@ mod scheduler;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    num::NonZeroU64,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{num::NonZeroU64, pin::Pin, sync::Arc, time::Duration};
 
 use http::{HeaderMap, HeaderValue};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},
@@ -318,7 +314,7 @@ impl Uplink {
         }
 
         // Even a success is not trusted, because a lenient receiver may skip what it cannot parse.
-        *lock(&self.fallback_until) = Some(Instant::now() + FALLBACK_PERIOD);
+        *self.fallback_until.lock() = Some(Instant::now() + FALLBACK_PERIOD);
         let message = format!(
             "receiver no longer advertises Corten's compression; falling back to {}",
             self.codec
@@ -351,7 +347,7 @@ impl Uplink {
         if capacity < MEDIUM_CAPACITY && has_spare_cpu {
             return Some(MEDIUM_LEVEL);
         }
-        let mut until = lock(&self.columnar_until);
+        let mut until = self.columnar_until.lock();
         let now = Instant::now();
         if *until >= now + FAST_COLUMNAR_BURST {
             return None;
@@ -369,7 +365,10 @@ impl Uplink {
     pub(super) fn uses_zstd(&self) -> bool {
         self.may_use_zstd()
             && *self.receiver() == ReceiverKind::Corten(ReceiverFeatures { zstd: true })
-            && lock(&self.fallback_until).is_none_or(|until| until <= Instant::now())
+            && self
+                .fallback_until
+                .lock()
+                .is_none_or(|until| until <= Instant::now())
     }
 
     pub(super) fn is_corten(&self) -> bool {
@@ -401,10 +400,6 @@ impl Uplink {
     }
 
     fn receiver(&self) -> MutexGuard<'_, ReceiverKind> {
-        lock(&self.receiver)
+        self.receiver.lock()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

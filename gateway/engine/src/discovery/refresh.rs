@@ -1,7 +1,7 @@
 //! State shared by all polling discovery components: the last successful result is retained, and
 //! the exports change only when the targets do.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use super::Target;
 
@@ -14,24 +14,20 @@ pub struct DiscoveredTargets {
 impl DiscoveredTargets {
     /// The targets to export.
     pub fn targets(&self) -> Vec<Target> {
-        self.lock().clone()
+        self.targets.lock().clone()
     }
 
     /// Stores newly discovered targets, in any order, and returns whether they have changed.
     pub fn update(&self, mut targets: Vec<Target>) -> bool {
         targets.sort();
         targets.dedup();
-        let mut last = self.lock();
+        let mut last = self.targets.lock();
         let has_changed = *last != targets;
         // Keep the old allocations if nothing changed, because other components share them.
         if has_changed {
             *last = targets;
         }
         has_changed
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Target>> {
-        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

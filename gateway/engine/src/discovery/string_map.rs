@@ -5,9 +5,10 @@ use std::{
     collections::HashMap,
     fmt,
     hash::{Hash, Hasher},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use xxhash_rust::xxh64::xxh64;
 
 /// Minimum size of the intern table before unused entries are removed.
@@ -119,7 +120,7 @@ impl StringList {
 /// Interns a key list.
 fn intern_keys(names: StringList) -> Arc<StringList> {
     let hash = xxh64(names.all.as_bytes(), names.ends.len() as u64);
-    let mut known = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = NAMES.lock();
     let known = known.get_or_insert_default();
     if let Some(found) = known.lists.get(&hash).and_then(Weak::upgrade)
         && *found == names

@@ -1,11 +1,8 @@
 //! A component's health: the worst of its evaluation, its task and its own report.
 
-use std::{
-    collections::VecDeque,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::SystemTime,
-};
+use std::{collections::VecDeque, fmt, sync::Arc, time::SystemTime};
+
+use parking_lot::Mutex;
 
 /// The length of the health history.
 const CHANGES_MAX: usize = 20;
@@ -160,8 +157,7 @@ impl HealthReport {
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut ReportedHealth) -> T) -> T {
-        // A panic cannot leave the state inconsistent.
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.lock();
         let result = action(&mut sources);
         sources.record_change();
         result

@@ -4,12 +4,13 @@ use std::{
     collections::{BTreeMap, HashMap},
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -90,7 +91,10 @@ impl EngineMetrics {
 
     /// Sets the running components.
     pub(super) fn running(&self, healths: Vec<HealthReport>) {
-        lock(&self.shared.healths).insert(self.graph.clone(), healths);
+        self.shared
+            .healths
+            .lock()
+            .insert(self.graph.clone(), healths);
     }
 
     /// Marks the graph as being evaluated until the guard is dropped.
@@ -140,7 +144,7 @@ impl Drop for EvaluationTimer {
         let elapsed = self.started_at.elapsed();
         self.shared.evaluation.observe(elapsed.as_secs_f64());
         if elapsed >= SLOW {
-            *lock(&self.shared.slow).entry(self.id.clone()).or_default() += elapsed.as_secs_f64();
+            *self.shared.slow.lock().entry(self.id.clone()).or_default() += elapsed.as_secs_f64();
         }
     }
 }
@@ -162,7 +166,7 @@ impl Collector for EngineCollector {
             None,
             MetricType::Gauge,
         )?;
-        for (graph, healths) in &*lock(&shared.healths) {
+        for (graph, healths) in &*shared.healths.lock() {
             let healths: Vec<_> = healths.iter().map(|health| health.get().state).collect();
             for state in HealthState::ALL {
                 let count = healths.iter().filter(|health| **health == state).count();
@@ -214,15 +218,10 @@ impl Collector for EngineCollector {
             None,
             MetricType::Counter,
         )?;
-        for (id, seconds) in &*lock(&shared.slow) {
+        for (id, seconds) in &*shared.slow.lock() {
             let labels = [CONTROLLER[0], CONTROLLER[1], ("component_id", &**id)];
             ConstCounter::new(*seconds).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave the data inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

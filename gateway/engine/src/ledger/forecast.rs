@@ -5,10 +5,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The minimum interval between samples. Growth over a shorter time is noise.
@@ -76,7 +76,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
     /// Records a sample and returns the growth per second, which is zero after the first sample.
     pub fn observe(&self, queue: &K, amounts: Amounts) -> Amounts {
         let now = Instant::now();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let Some(seen) = seen.get_mut(queue) else {
             let first = UsageSample {
                 at: now,
@@ -108,7 +108,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
 
     /// Removes the keys for which `is_there` is false.
     pub fn retain(&self, exists: impl Fn(&K) -> bool) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.retain(|queue, _| exists(queue));
     }
 }

@@ -1,10 +1,8 @@
 //! The ledger's totals over the last hour, sampled at a fixed interval for rate charts.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
+
+use parking_lot::Mutex;
 
 use super::{Ledger, LedgerAccount};
 use crate::batch::Signal;
@@ -56,7 +54,7 @@ impl Ledger {
             written: self.shared.wal.get().map_or(0, wal::Wal::written_bytes),
         };
         let rows = &self.shared.history.0;
-        let mut rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = rows.lock();
         if rows.len() == ROWS_MAX {
             rows.pop_front();
         }
@@ -67,7 +65,7 @@ impl Ledger {
     /// The samples of the last hour, oldest first.
     pub fn history(&self) -> Vec<HistorySample> {
         let rows = &self.shared.history.0;
-        let rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let rows = rows.lock();
         rows.iter().copied().collect()
     }
 }

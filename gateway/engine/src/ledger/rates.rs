@@ -2,10 +2,10 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{INTERVAL, QueueLabels};
@@ -42,7 +42,7 @@ pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, De
 impl DeliveryRates {
     /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
     pub(super) fn observe(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let mut before = std::mem::take(&mut *known);
         for (labels, delivered) in delivered {
             let mut looks = before.remove(&labels).unwrap_or_default();
@@ -65,7 +65,7 @@ impl DeliveryRates {
         labels: &QueueLabels,
         delivered: DeliveredTotals,
     ) -> DeliveryRate {
-        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.0.lock();
         let first = history.get(labels).and_then(|samples| samples.front());
         let Some((at, before)) = first else {
             return DeliveryRate::default();

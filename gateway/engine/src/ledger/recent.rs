@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::PoisonError,
     time::Duration,
 };
 
@@ -158,11 +157,7 @@ impl Ledger {
             }
         }
 
-        let mut log = self
-            .shared
-            .incidents
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.shared.incidents.lock();
         let is_baseline = log.baseline.is_none();
         let (started, had_losses) = *log
             .baseline

@@ -1,10 +1,8 @@
 //! The current delivery failure of each queue.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::SystemTime,
-};
+use std::{collections::HashMap, time::SystemTime};
+
+use parking_lot::Mutex;
 
 use super::Ledger;
 use crate::batch::{QueueKey, QueueLocation};
@@ -26,11 +24,7 @@ pub(super) struct RetryableFailures(Mutex<HashMap<String, RetryableFailure>>);
 
 impl RetryableFailures {
     pub(super) fn get(&self, queue: &str) -> Option<RetryableFailure> {
-        self.lock().get(queue).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, RetryableFailure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(queue).cloned()
     }
 }
 
@@ -51,13 +45,13 @@ fn failure_key(queue: &str) -> String {
 impl Ledger {
     /// Records a failed delivery attempt.
     pub fn record_failure(&self, queue: &str, failure: RetryableFailure) {
-        let mut known = self.shared.failures.lock();
+        let mut known = self.shared.failures.0.lock();
         known.insert(failure_key(queue), failure);
     }
 
     /// Clears a queue's failure, after a success or when its consumer stops.
     pub fn clear_failure(&self, queue: &str) {
-        let mut failures = self.shared.failures.lock();
+        let mut failures = self.shared.failures.0.lock();
         if !failures.is_empty() {
             failures.remove(&failure_key(queue));
         }

@@ -1,9 +1,8 @@
 //! Bounds the values of the `tenant` label, because clients choose tenant names.
 
-use std::{
-    collections::HashSet,
-    sync::{LazyLock, PoisonError, RwLock},
-};
+use std::{collections::HashSet, sync::LazyLock};
+
+use parking_lot::RwLock;
 
 use crate::batch::Tenant;
 
@@ -30,13 +29,13 @@ impl TenantLabels {
 
     fn admit(&self, tenant: &Tenant) -> bool {
         {
-            let tenants = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let tenants = self.0.read();
             let is_known = tenants.contains(tenant);
             if is_known || tenants.len() >= TENANTS_MAX {
                 return is_known;
             }
         }
-        let mut tenants = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = self.0.write();
         if tenants.len() < TENANTS_MAX {
             tenants.insert(tenant.clone());
         }

@@ -6,13 +6,14 @@
 //! authentication stays enforced.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
 use arc_swap::ArcSwapOption;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderMap, header::AUTHORIZATION};
+use parking_lot::{Mutex, MutexGuard};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest, Sha256};
 
@@ -145,7 +146,7 @@ impl AdminAuthState {
     }
 
     fn holders(&self) -> MutexGuard<'_, HandleCount> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.holders.lock()
     }
 }
 

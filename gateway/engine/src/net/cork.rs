@@ -6,11 +6,12 @@
 use std::{
     io::{self, IoSlice},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::parts::{BufferChain, BufferRegistry};
@@ -84,7 +85,7 @@ impl<S: AsyncWrite + Unpin> CorkedStream<S> {
     }
 
     fn inner(&self) -> MutexGuard<'_, CorkState<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Runs an operation on behalf of the writer.

@@ -13,13 +13,14 @@ use std::{
     pin::Pin,
     str::FromStr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use socket2::{Domain, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -241,7 +242,11 @@ impl ListenerRegistry {
     }
 
     fn claim(&self, address: &ListenAddress) -> Result<Option<BoundSocket>, ListenError> {
-        match self.lock().insert(address.clone(), ListenerSlot::Taken) {
+        match self
+            .slots
+            .lock()
+            .insert(address.clone(), ListenerSlot::Taken)
+        {
             None => Ok(None),
             Some(ListenerSlot::Idle(socket, _)) => Ok(Some(socket)),
             Some(ListenerSlot::Taken) => Err(ListenError::Taken(address.clone())),
@@ -252,7 +257,7 @@ impl ListenerRegistry {
     /// to `0.0.0.0`. Returns whether binding is worth retrying.
     fn release_conflicts(&self, requested: &ListenAddress, deadline: Instant) -> bool {
         let mut should_retry = false;
-        self.lock().retain(|address, slot| {
+        self.slots.lock().retain(|address, slot| {
             let is_conflict = address != requested && address.shares_port(requested);
             let is_idle = matches!(slot, ListenerSlot::Idle(..));
             should_retry |= is_conflict && (is_idle || Instant::now() < deadline);
@@ -271,10 +276,10 @@ impl ListenerRegistry {
         let registry = self.clone();
         let parked_address = address.clone();
         // Lock first, so that the task finds its socket in the map.
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
-            let mut slots = registry.lock();
+            let mut slots = registry.slots.lock();
             if matches!(slots.get(&parked_address), Some(ListenerSlot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
                 slots.remove(&parked_address);
             }
@@ -286,11 +291,7 @@ impl ListenerRegistry {
     }
 
     fn forget(&self, address: &ListenAddress) {
-        self.lock().remove(address);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ListenAddress, ListenerSlot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().remove(address);
     }
 }
 

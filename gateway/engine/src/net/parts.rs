@@ -3,10 +3,11 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io::IoSlice,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use bytes::{Buf, Bytes};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The size from which tracking a buffer is cheaper than copying it.
 const SHARED_MIN: usize = 8 << 10;
@@ -89,7 +90,7 @@ impl BufferRegistry {
     }
 
     fn parts(&self) -> MutexGuard<'_, BTreeMap<usize, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

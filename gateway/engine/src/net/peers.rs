@@ -10,7 +10,7 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicU32, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use std::{
 use http::Uri;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::{
     net::lookup_host,
     time::{Instant, timeout},
@@ -144,10 +145,6 @@ pub(super) struct CallLease {
     _call: Arc<()>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the peer lock is never poisoned")
-}
-
 impl BackendAddresses {
     pub(super) fn new(settings: PeerSettings) -> Self {
         Self {
@@ -171,7 +168,7 @@ impl BackendAddresses {
             peers.rotate_left(turn);
         }
         let now = Instant::now();
-        peers.sort_by_key(|peer| lock(&peer.skipped_until).is_some_and(|until| until > now));
+        peers.sort_by_key(|peer| peer.skipped_until.lock().is_some_and(|until| until > now));
 
         let mut failure = None;
         for peer in &peers {
@@ -181,7 +178,7 @@ impl BackendAddresses {
             }
         }
 
-        lock(&self.resolved_peers).has_failed_since = true;
+        self.resolved_peers.lock().has_failed_since = true;
         Err(failure.expect("a resolved name has at least one peer"))
     }
 
@@ -199,7 +196,7 @@ impl BackendAddresses {
             },
         };
 
-        let is_full = lock(&peer.connections).len() >= CONNECTIONS_PER_ADDRESS;
+        let is_full = peer.connections.lock().len() >= CONNECTIONS_PER_ADDRESS;
         let calls_max = if is_full {
             usize::MAX
         } else {
@@ -209,12 +206,12 @@ impl BackendAddresses {
             return Ok(lease);
         }
 
-        *lock(&peer.skipped_until) = Some(Instant::now() + SKIPPED_FOR);
+        *peer.skipped_until.lock() = Some(Instant::now() + SKIPPED_FOR);
         match self.connect(peer.address).await {
             Ok(connection) => {
                 let lease = connection.lease();
-                lock(&peer.connections).push(connection);
-                *lock(&peer.skipped_until) = None;
+                peer.connections.lock().push(connection);
+                *peer.skipped_until.lock() = None;
                 Ok(lease)
             }
             Err(error) => peer.lease(usize::MAX).ok_or(error),
@@ -295,7 +292,7 @@ impl BackendAddresses {
     /// Returns the known peers, and resolves the name again if that is due.
     async fn peers(&self) -> Result<Vec<Arc<BackendPeer>>, NoResponseError> {
         let (peers, is_due) = {
-            let resolved_peers = lock(&self.resolved_peers);
+            let resolved_peers = self.resolved_peers.lock();
             (resolved_peers.peers.clone(), resolved_peers.is_due())
         };
         if !is_due {
@@ -307,12 +304,12 @@ impl BackendAddresses {
             Err(_) if !peers.is_empty() => return Ok(peers),
             Err(_) => self.resolving.lock().await,
         };
-        if !lock(&self.resolved_peers).is_due() {
-            return Ok(lock(&self.resolved_peers).peers.clone());
+        if !self.resolved_peers.lock().is_due() {
+            return Ok(self.resolved_peers.lock().peers.clone());
         }
 
         let addresses = self.resolve().await;
-        let mut resolved_peers = lock(&self.resolved_peers);
+        let mut resolved_peers = self.resolved_peers.lock();
         match addresses {
             Ok(addresses) => resolved_peers.replace(addresses),
             Err(error) if resolved_peers.peers.is_empty() => return Err(error),
@@ -392,7 +389,7 @@ impl BackendPeer {
 
     /// Leases the connection with the fewest calls, if it has fewer than `calls_max`.
     fn lease(&self, calls_max: usize) -> Option<CallLease> {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         connections.retain(|connection| {
             !connection.sender.is_closed() && !connection.failures.are_too_many()
         });
@@ -445,7 +442,7 @@ mod tests {
             pings: None,
             send_buffer_bytes: 1024,
         });
-        let mut resolved_peers = lock(&peers.resolved_peers);
+        let mut resolved_peers = peers.resolved_peers.lock();
         resolved_peers.replace(addresses.iter().copied().map(Some).collect());
         resolved_peers.resolved = Some(Instant::now());
         drop(resolved_peers);
@@ -454,11 +451,11 @@ mod tests {
 
     /// Connections to each address.
     fn connections(peers: &BackendAddresses) -> Vec<usize> {
-        let resolved_peers = lock(&peers.resolved_peers);
+        let resolved_peers = peers.resolved_peers.lock();
         resolved_peers
             .peers
             .iter()
-            .map(|peer| lock(&peer.connections).len())
+            .map(|peer| peer.connections.lock().len())
             .collect()
     }
 
@@ -529,7 +526,10 @@ mod tests {
             peers.lease().await.unwrap();
         }
         let fresh = listen(&mut tasks).await;
-        lock(&peers.resolved_peers).replace(vec![Some(fresh), Some(stays)]);
+        peers
+            .resolved_peers
+            .lock()
+            .replace(vec![Some(fresh), Some(stays)]);
         assert_eq!(connections(&peers), [0, 1]);
     }
 }

@@ -9,7 +9,7 @@ use std::{
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU8, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -20,6 +20,7 @@ use futures::{
     FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered, task::AtomicWaker,
 };
 use hyper::rt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Polling rounds after which the task yields.
@@ -121,7 +122,7 @@ impl Drop for Subtasks {
 
 impl SubtaskQueue {
     fn started(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+        self.started.lock()
     }
 }
 

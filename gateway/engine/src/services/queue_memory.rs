@@ -6,10 +6,12 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::StateBudget;
 use crate::batch::{Refusal, Tenant};
@@ -87,7 +89,7 @@ impl QueueMemory {
     }
 
     fn lock_owners(&self) -> MutexGuard<'_, HashMap<Arc<str>, u64>> {
-        self.owners.lock().unwrap_or_else(PoisonError::into_inner)
+        self.owners.lock()
     }
 }
 

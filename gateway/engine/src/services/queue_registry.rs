@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::batch::{QueueKey, component_of};
@@ -88,7 +89,7 @@ impl QueueLock {
 impl QueueLockRegistry {
     /// The lock of the queue with this name.
     pub fn lock_of(&self, queue: &str) -> Arc<QueueLock> {
-        let mut locks = lock(&self.locks);
+        let mut locks = self.locks.lock();
         if let Some(found) = locks.get(queue).and_then(Weak::upgrade) {
             return found;
         }
@@ -116,7 +117,7 @@ impl QueueLockRegistry {
     /// Like [`QueueLockRegistry::register`], for a stateful component.
     pub fn register_backlog(&self, component: Arc<str>) -> Arc<Notify> {
         let rescan = Arc::default();
-        let mut backlogs = lock(&self.backlogs);
+        let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.strong_count() > 0);
         backlogs.insert(component, Arc::downgrade(&rescan));
         rescan
@@ -125,7 +126,7 @@ impl QueueLockRegistry {
     /// Records the client headers that a destination forwards, until the result is dropped.
     pub fn register_headers(&self, destination: Arc<str>, names: &[String]) -> Arc<[String]> {
         let names = Arc::<[String]>::from(names);
-        let mut headers = lock(&self.headers);
+        let mut headers = self.headers.lock();
         headers.retain(|_, names| names.strong_count() > 0);
         headers.insert(destination, Arc::downgrade(&names));
         names
@@ -133,7 +134,7 @@ impl QueueLockRegistry {
 
     /// The client headers that a running destination forwards.
     pub fn forwarded_headers(&self, destination: &str) -> Option<Arc<[String]>> {
-        lock(&self.headers).get(destination)?.upgrade()
+        self.headers.lock().get(destination)?.upgrade()
     }
 
     /// Records the limits of a destination, until the result is dropped.
@@ -143,7 +144,7 @@ impl QueueLockRegistry {
         limits: DestinationLimits,
     ) -> Arc<DestinationLimits> {
         let limits = Arc::new(limits);
-        let mut registered = lock(&self.limits);
+        let mut registered = self.limits.lock();
         registered.retain(|_, limits| limits.strong_count() > 0);
         registered.insert(destination, Arc::downgrade(&limits));
         limits
@@ -151,7 +152,8 @@ impl QueueLockRegistry {
 
     /// The limits of a running destination.
     pub fn limits(&self, destination: &str) -> Option<DestinationLimits> {
-        lock(&self.limits)
+        self.limits
+            .lock()
             .get(destination)?
             .upgrade()
             .as_deref()
@@ -160,7 +162,7 @@ impl QueueLockRegistry {
 
     /// Whether a stateful component with this ID is running.
     pub fn has_backlog(&self, component: &str) -> bool {
-        let backlogs = lock(&self.backlogs);
+        let backlogs = self.backlogs.lock();
         backlogs
             .get(component)
             .is_some_and(|backlog| backlog.strong_count() > 0)
@@ -168,7 +170,7 @@ impl QueueLockRegistry {
 
     /// The IDs of the running stateful components.
     pub fn backlogs(&self) -> Vec<Arc<str>> {
-        let backlogs = lock(&self.backlogs);
+        let backlogs = self.backlogs.lock();
         let running = backlogs
             .iter()
             .filter(|(_, rescan)| rescan.strong_count() > 0);
@@ -193,7 +195,9 @@ impl QueueLockRegistry {
             .rsplit('/')
             .next()
             .is_some_and(|name| name.starts_with("otelcol."));
-        let has_consumer = lock(&self.locks)
+        let has_consumer = self
+            .locks
+            .lock()
             .get(queue)
             .is_some_and(|lock| lock.strong_count() > 0);
         !reroutes
@@ -204,7 +208,7 @@ impl QueueLockRegistry {
 
     /// Makes all components look for queues that were created for them.
     pub fn rescan(&self) {
-        for backlog in lock(&self.backlogs).values().filter_map(Weak::upgrade) {
+        for backlog in self.backlogs.lock().values().filter_map(Weak::upgrade) {
             backlog.notify_one();
         }
         let destinations = self.running_senders();
@@ -214,15 +218,11 @@ impl QueueLockRegistry {
     }
 
     fn running_senders(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Vec<Weak<Notify>>>> {
-        let mut destinations = lock(&self.destinations);
+        let mut destinations = self.destinations.lock();
         destinations.retain(|_, senders| {
             senders.retain(|sender| sender.strong_count() > 0);
             !senders.is_empty()
         });
         destinations
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,10 +6,12 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::boxed;
 use crate::error::{ComponentError, ErrorContext};
@@ -68,7 +70,7 @@ impl RemoteGraphState {
     }
 
     fn run(&self) -> MutexGuard<'_, Option<LoadRemoteConfig>> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+        self.run.lock()
     }
 
     /// Loads a configuration. The caller must hold `changing`.
@@ -153,7 +155,7 @@ mod tests {
         graph.set_loader(Arc::new(move |text| {
             let seen = seen.clone();
             Box::pin(async move {
-                seen.lock().unwrap().push(text);
+                seen.lock().push(text);
                 Ok(())
             })
         }));
@@ -165,12 +167,12 @@ mod tests {
         drop(first);
         assert!(second.is_last());
         tokio::task::yield_now().await;
-        assert_eq!(*runs.lock().unwrap(), ["a"]);
+        assert_eq!(*runs.lock(), ["a"]);
         drop(second);
-        while runs.lock().unwrap().len() < 2 {
+        while runs.lock().len() < 2 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(*runs.lock().unwrap(), ["a", ""]);
+        assert_eq!(*runs.lock(), ["a", ""]);
         assert!(!graph.is_held());
         graph.close().await;
         assert!(graph.hold().run("b".to_owned()).await.is_err());

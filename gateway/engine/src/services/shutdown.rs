@@ -1,11 +1,8 @@
 //! Coordinates the flush of queued data when the process shuts down.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// How long a stateful component's input must be quiet during a drain before it flushes.
@@ -56,6 +53,6 @@ impl ShutdownState {
     }
 
     fn timeouts(&self) -> MutexGuard<'_, HashMap<Arc<str>, Duration>> {
-        self.timeouts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.timeouts.lock()
     }
 }

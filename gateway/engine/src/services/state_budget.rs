@@ -7,10 +7,12 @@
 use std::{
     collections::{HashMap, HashSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -54,6 +56,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The memory that the state of all components may use. It starts unlimited. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct StateBudget(Arc<Mutex<StateUsage>>);
+
+// `StateMeter` requires these. The usage is an estimate, so it stays usable after a panic.
+impl UnwindSafe for StateBudget {}
+impl RefUnwindSafe for StateBudget {}
 
 #[derive(Debug, Default)]
 struct StateUsage {
@@ -177,7 +183,7 @@ impl StateBudget {
     }
 
     fn usage(&self) -> MutexGuard<'_, StateUsage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

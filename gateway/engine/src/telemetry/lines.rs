@@ -7,10 +7,11 @@
 use std::{
     collections::VecDeque,
     fmt, io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -188,8 +189,7 @@ fn drain_lines(buffer: &mut LineBuffer, limit: usize) -> Vec<InternalLogLine> {
 
 impl LogBufferState {
     fn buffer(&self) -> MutexGuard<'_, LineBuffer> {
-        // A panic cannot leave the buffer inconsistent.
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 
     fn push_line(&self, text: &[u8]) {

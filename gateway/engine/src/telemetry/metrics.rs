@@ -4,10 +4,11 @@ use std::{
     any::Any,
     collections::{BTreeMap, HashMap},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use indexmap::{IndexMap, map::Entry};
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::text,
@@ -43,7 +44,7 @@ impl MetricsRegistry {
     /// last handle is dropped.
     #[must_use]
     pub fn for_component(&self, component: &Arc<str>) -> Self {
-        let components = &mut self.lock().components;
+        let components = &mut self.shared.lock().components;
         let shared = components.get(component).and_then(Weak::upgrade);
         let shared = shared.unwrap_or_default();
         // Prune removed components here, because `/metrics` may never be scraped.
@@ -99,7 +100,7 @@ impl MetricsRegistry {
         L: Clone + Eq + std::hash::Hash + Send + Sync + 'static,
         M: Send + Sync + 'static,
     {
-        let shared = &mut *self.lock();
+        let shared = &mut *self.shared.lock();
         let family = shared.families.entry(name).or_insert_with(|| {
             let family = create();
             shared.registry.register(name, help, family.clone());
@@ -122,7 +123,7 @@ impl MetricsRegistry {
         help: &str,
         create: impl FnOnce() -> M,
     ) -> M {
-        let shared = &mut *self.lock();
+        let shared = &mut *self.shared.lock();
         let metric = shared.families.entry(name).or_insert_with(|| {
             let metric = create();
             shared.registry.register(name, help, metric.clone());
@@ -136,7 +137,7 @@ impl MetricsRegistry {
 
     /// Registers metrics that are computed at scrape time.
     pub fn collect(&self, collector: Box<dyn Collector>) {
-        self.lock().registry.register_collector(collector);
+        self.shared.lock().registry.register_collector(collector);
     }
 
     /// Encodes all metrics in the OpenMetrics text format.
@@ -147,7 +148,7 @@ impl MetricsRegistry {
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         let components: Vec<_> = {
-            let state = self.lock();
+            let state = self.shared.lock();
             text::encode_registry(&mut text, &state.registry)?;
             state
                 .components
@@ -162,11 +163,6 @@ impl MetricsRegistry {
         let mut page = group_by_family(&text);
         text::encode_eof(&mut page)?;
         Ok(with_old_names(&page))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RegistryState> {
-        // A panic cannot leave the registry inconsistent.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     fmt,
     pin::Pin,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -16,6 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Uri};
+use parking_lot::RwLock;
 use percent_encoding::percent_decode_str;
 
 use crate::error::ComponentError;
@@ -132,7 +133,6 @@ impl MetricsEndpoints {
     /// cancels the scrape.
     pub fn scrape(&self, url: &Uri, headers: &HeaderMap) -> Option<MetricsFuture> {
         let endpoints = self.shared.endpoints.read();
-        let endpoints = endpoints.unwrap_or_else(PoisonError::into_inner);
         let handler = endpoints
             .get(url.path())
             .map(|(_, handler)| handler.clone());
@@ -141,8 +141,7 @@ impl MetricsEndpoints {
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {
-        let endpoints = self.shared.endpoints.write();
-        action(&mut endpoints.unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.shared.endpoints.write())
     }
 }
 

@@ -6,7 +6,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -26,6 +26,7 @@ use opentelemetry_sdk::{
         SpanProcessor,
     },
 };
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -133,9 +134,9 @@ impl TracingHandle {
         let _ = self.filter.reload(span_filter(level));
     }
 
-    fn subscription(&self) -> std::sync::MutexGuard<'_, u64> {
+    fn subscription(&self) -> parking_lot::MutexGuard<'_, u64> {
         let number = &self.shared.subscription;
-        number.lock().unwrap_or_else(PoisonError::into_inner)
+        number.lock()
     }
 }
 

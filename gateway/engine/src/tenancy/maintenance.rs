@@ -3,12 +3,7 @@
 //! Usage has its own file, because every commit of the WAL visits all of the WAL's counters.
 
 use std::{
-    cmp::Reverse,
-    collections::BTreeMap,
-    io,
-    path::Path,
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
+    cmp::Reverse, collections::BTreeMap, io, path::Path, sync::atomic::Ordering, time::Duration,
 };
 
 use serde::Serializer as _;
@@ -21,7 +16,7 @@ use super::{
     TenantRegistry, TenantUsage,
     demand::DemandReport,
     limiter::RebalanceRound,
-    registry::{OTHER, TENANTS_KEPT, lock},
+    registry::{OTHER, TENANTS_KEPT},
     state_file,
 };
 use crate::{batch::Tenant, boxed, cluster::ClusterNode};
@@ -87,7 +82,7 @@ impl TenantRegistry {
         let registry = self.clone();
         let path = storage.join(USAGE_FILE);
         let save = move || {
-            let _saving = lock(&registry.0.saving);
+            let _saving = registry.0.saving.lock();
             if registry.0.is_dirty.swap(false, Ordering::Relaxed)
                 && let Err(error) = write_usage(&path, &registry)
             {
@@ -133,7 +128,7 @@ impl TenantRegistry {
         };
         if let Some(policy) = self.0.policy.load_full() {
             for (tenant, state) in self.states() {
-                if let Some(limiter) = &mut lock(&state).limiter {
+                if let Some(limiter) = &mut state.lock().limiter {
                     limiter.configure(&tenant, &policy);
                     limiter.rebalance(&tenant, &mut round);
                 }
@@ -150,7 +145,7 @@ impl TenantRegistry {
         let now = self.now();
         let mut states = self.states();
         for (_, state) in &states {
-            let mut state = lock(state);
+            let mut state = state.lock();
             let is_idle = now >= state.last_seen + IDLE_SECONDS;
             state.limiter.take_if(|limiter| {
                 let Some(policy) = &policy else { return true };
@@ -165,16 +160,13 @@ impl TenantRegistry {
         }
         // The smallest go first, so that a flood of invented names does not displace real tenants.
         states.sort_by_cached_key(|(tenant, state)| {
-            let state = lock(state);
+            let state = state.lock();
             let is_pinned = state.has_metric_label || tenant.as_str() == OTHER;
             Reverse((is_pinned, state.usage.bytes()))
         });
         for (tenant, state) in states.drain(TENANTS_KEPT - 1..) {
-            let tenants = self.0.tenants.write();
-            tenants
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(&tenant);
-            let evicted = std::mem::take(&mut lock(&state).usage);
+            self.0.tenants.write().remove(&tenant);
+            let evicted = std::mem::take(&mut state.lock().usage);
             self.count(&Tenant::overflow(), |usage| usage.merge(&evicted));
         }
     }
@@ -185,7 +177,7 @@ fn write_usage(path: &Path, registry: &TenantRegistry) -> io::Result<()> {
     let states = registry.states();
     let usage = states
         .iter()
-        .map(|(tenant, state)| (tenant.as_str(), lock(state).snapshot()));
+        .map(|(tenant, state)| (tenant.as_str(), state.lock().snapshot()));
     state_file::replace(path, |file| {
         serde_json::Serializer::new(file).collect_map(usage)
     })

@@ -8,10 +8,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{
-    TenantRegistry, TenantUsage,
-    registry::{OTHER, lock},
-};
+use super::{TenantRegistry, TenantUsage, registry::OTHER};
 
 struct UsageMetric {
     name: &'static str,
@@ -88,7 +85,7 @@ impl Collector for TenantRegistry {
         let states = self.states();
         let mut tenants: BTreeMap<&str, TenantUsage> = BTreeMap::new();
         for (tenant, state) in &states {
-            let mut state = lock(state);
+            let mut state = state.lock();
             let name = if state.has_metric_label {
                 tenant.as_str()
             } else {

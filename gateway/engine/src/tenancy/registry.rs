@@ -3,12 +3,13 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use arc_swap::ArcSwapOption;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::{
@@ -68,7 +69,7 @@ impl RateCharge {
     /// Takes the charge back, because the batch was refused for another reason.
     pub fn refund(self) {
         if let Some((state, cost)) = &self.0
-            && let Some(limiter) = &mut lock(state).limiter
+            && let Some(limiter) = &mut state.lock().limiter
         {
             limiter.refund(*cost);
         }
@@ -201,7 +202,8 @@ impl TenantRegistry {
     /// Estimates the items in a request that is refused unread.
     pub fn estimate_items(&self, tenant: &Tenant, signal: Signal) -> u64 {
         let state = self.state(tenant);
-        lock(&state)
+        state
+            .lock()
             .limiter
             .as_ref()
             .map_or(1, |limiter| limiter.refusals.estimate_items(signal))
@@ -265,9 +267,9 @@ impl TenantRegistry {
     /// This node's usage by tenant name, including that of the nodes that it has taken over from.
     pub fn usage(&self) -> BTreeMap<String, TenantUsage> {
         let states = self.states().into_iter();
-        let usage = states.map(|(tenant, state)| (tenant.to_string(), lock(&state).snapshot()));
+        let usage = states.map(|(tenant, state)| (tenant.to_string(), state.lock().snapshot()));
         let mut usage: BTreeMap<_, _> = usage.collect();
-        for (name, inherited) in &lock(&self.0.inherited).tenants {
+        for (name, inherited) in &self.0.inherited.lock().tenants {
             usage.entry(name.clone()).or_default().merge(inherited);
         }
         usage
@@ -307,7 +309,7 @@ impl TenantRegistry {
         tenant: &Tenant,
         action: impl FnOnce(&mut TenantLimiter) -> T,
     ) -> T {
-        let mut state = lock(state);
+        let mut state = state.lock();
         state.last_seen = self.now();
         let new = || Box::new(TenantLimiter::new(tenant, &self.0.series_capacity));
         let limiter = state.limiter.get_or_insert_with(new);
@@ -316,7 +318,7 @@ impl TenantRegistry {
     }
 
     pub(super) fn count(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantUsage)) {
-        change(&mut lock(&self.state(tenant)).usage);
+        change(&mut self.state(tenant).lock().usage);
         self.0.is_dirty.store(true, Ordering::Relaxed);
     }
 
@@ -328,20 +330,15 @@ impl TenantRegistry {
     /// A copy of the table, so that visiting all tenants does not block new ones.
     pub(super) fn states(&self) -> Vec<(Tenant, Arc<Mutex<TenantState>>)> {
         let tenants = self.0.tenants.read();
-        let tenants = tenants.unwrap_or_else(PoisonError::into_inner);
         tenants.clone().into_iter().collect()
     }
 
     fn state(&self, tenant: &Tenant) -> Arc<Mutex<TenantState>> {
         let tenants = &self.0.tenants;
-        if let Some(state) = tenants
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(tenant)
-        {
+        if let Some(state) = tenants.read().get(tenant) {
             return state.clone();
         }
-        let mut tenants = tenants.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = tenants.write();
         let new = TenantState {
             has_metric_label: tenants.len() < TENANTS_LABELLED,
             ..TenantState::default()
@@ -373,8 +370,4 @@ impl TenantState {
             ..self.usage.clone()
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

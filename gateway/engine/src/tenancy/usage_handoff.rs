@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     TenantRegistry, TenantUsage,
-    registry::{OTHER, TENANTS_KEPT, lock},
+    registry::{OTHER, TENANTS_KEPT},
     state_file,
 };
 use crate::{
@@ -89,7 +89,7 @@ impl TenantRegistry {
     async fn send_usage(&self, cluster: &ClusterNode) -> io::Result<()> {
         let mut members = cluster.active_peers();
         loop {
-            let unconfirmed = lock(&self.0.inherited).unconfirmed.clone();
+            let unconfirmed = self.0.inherited.lock().unconfirmed.clone();
             let (member, transfer) = match unconfirmed {
                 Some(unconfirmed) => unconfirmed,
                 None => match self.prepare_transfer() {
@@ -113,7 +113,7 @@ impl TenantRegistry {
                 body: serde_json::to_vec(&transfer)?.into(),
             };
 
-            lock(&self.0.inherited).unconfirmed = Some((member.clone(), transfer.clone()));
+            self.0.inherited.lock().unconfirmed = Some((member.clone(), transfer.clone()));
             match cluster.send(&member, request).await {
                 Ok(_) => self.clear_transferred(transfer).await?,
                 Err(PeerError::Refused(_)) => members.retain(|other| *other != member),
@@ -125,7 +125,7 @@ impl TenantRegistry {
                     continue;
                 }
             }
-            lock(&self.0.inherited).unconfirmed = None;
+            self.0.inherited.lock().unconfirmed = None;
         }
     }
 
@@ -146,11 +146,11 @@ impl TenantRegistry {
     /// Clears usage on disk too, because the node may start again with the same storage.
     async fn clear_transferred(&self, transfer: UsageTransfer) -> io::Result<()> {
         for name in transfer.tenants.keys() {
-            lock(&self.0.inherited).tenants.remove(name);
+            self.0.inherited.lock().tenants.remove(name);
         }
         for (tenant, state) in self.states() {
             if transfer.tenants.contains_key(tenant.as_str()) {
-                let usage = &mut lock(&state).usage;
+                let usage = &mut state.lock().usage;
                 *usage = TenantUsage {
                     peak_series: usage.peak_series,
                     ..TenantUsage::default()
@@ -159,7 +159,7 @@ impl TenantRegistry {
         }
         self.0.is_dirty.store(true, Ordering::Relaxed);
 
-        let inherited = lock(&self.0.inherited).clone();
+        let inherited = self.0.inherited.lock().clone();
         if let Some(storage) = &inherited.storage {
             self.save_usage(storage).await;
         }
@@ -167,7 +167,7 @@ impl TenantRegistry {
     }
 
     pub(super) fn restore_inherited_usage(&self, storage: &Path) {
-        *lock(&self.0.inherited) = InheritedUsage {
+        *self.0.inherited.lock() = InheritedUsage {
             storage: Some(storage.to_owned()),
             ..state_file::load(&storage.join(INHERITED_FILE))
         };
@@ -179,7 +179,7 @@ impl TenantRegistry {
 
     /// Stores a transfer durably, unless it is a retry.
     fn inherit_usage(&self, transfer: UsageTransfer) -> io::Result<()> {
-        let mut inherited = lock(&self.0.inherited);
+        let mut inherited = self.0.inherited.lock();
         if inherited.transfer_ids.contains(&transfer.id) {
             return Ok(());
         }

@@ -8,10 +8,7 @@ use tokio::{
 };
 
 use super::{BACKOFF, CopyError, POLL_INTERVAL, TopicReader};
-use crate::{
-    held::{HeldKind, HeldReplica},
-    lock,
-};
+use crate::held::{HeldKind, HeldReplica};
 
 /// How often to look for records that a partition's previous owner has written late.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -115,10 +112,11 @@ impl<'a> CheckpointWriter<'a> {
     async fn report(&self, action: &'static str, result: Result<(), CopyError>) -> bool {
         let state = &self.reader.topic.state;
         let Err(error) = result else {
-            lock(state).held_errors.remove(action);
+            state.lock().held_errors.remove(action);
             return true;
         };
-        lock(state)
+        state
+            .lock()
             .held_errors
             .insert(action, format!("failed to {action}: {error}"));
         sleep(BACKOFF).await;

@@ -8,7 +8,6 @@ use super::TopicReader;
 use crate::{
     copies::{self, CopyOrigin},
     cursor::QueueHash,
-    lock,
 };
 
 /// The copies whose messages were not read again yet, by queue name and tag.
@@ -67,7 +66,7 @@ impl LeftoverCopies {
         let services = reader.log.ctx.services();
         let window = &reader.topic.window;
         let owned = window.assignment().partitions;
-        let Some(layout) = lock(&reader.topic.state).layout else {
+        let Some(layout) = reader.topic.state.lock().layout else {
             return Ok(());
         };
 

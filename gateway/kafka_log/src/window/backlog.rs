@@ -12,7 +12,6 @@ use kafka::PartitionId;
 use super::{AssignedPartition, PartitionBatch, QueueWindow, WindowState};
 use crate::{
     cursor::{QueueHash, ReadPass},
-    lock,
     order::{GroupProgress, MessageTime},
 };
 
@@ -27,7 +26,7 @@ struct WindowFence {
 
 impl BacklogFence for WindowFence {
     fn is_reached(&self) -> bool {
-        let state = lock(&self.window.state);
+        let state = self.window.state.lock();
         let last = state
             .queues
             .get(&self.queue)
@@ -111,7 +110,7 @@ impl WindowState {
 impl QueueWindow {
     /// Returns `None` if the order needs no snapshot of the group, and otherwise whether it is urgent.
     pub(crate) fn request_progress(&self) -> Option<bool> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let backlogs = state.ordered_backlogs();
         if state.partitions.is_empty() || backlogs.is_empty() && state.order.changed_at.is_none() {
             state.order.progress = None;
@@ -159,7 +158,7 @@ impl QueueWindow {
 
     /// The messages of a queue in this node's partitions that are not copied yet.
     pub(crate) fn unread(&self, queue: QueueHash) -> Option<UnreadData> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let mut total: Option<UnreadData> = None;
         for unread in state
             .partitions
@@ -180,7 +179,7 @@ impl QueueWindow {
 
     /// The partitions in which a queue has unread messages, if that queue is stalled.
     pub(crate) fn stalled_partitions(&self, queue: QueueHash) -> HashSet<i32> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_stalled = state
             .queues
             .get(&queue)
@@ -208,7 +207,7 @@ impl QueueWindow {
 
     /// Where to read the messages that an earlier owner deferred, in order to count them.
     pub(crate) fn uncounted_offsets(&self) -> BTreeMap<PartitionId, i64> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state
             .partitions
             .iter()
@@ -218,7 +217,7 @@ impl QueueWindow {
 
     /// Counts a batch that was read at one of the [`Self::uncounted_offsets`].
     pub(crate) fn count_inherited(&self, batch: &PartitionBatch) {
-        if let Some(assigned) = lock(&self.state).partitions.get_mut(&batch.partition)
+        if let Some(assigned) = self.state.lock().partitions.get_mut(&batch.partition)
             && let ReadPass::CatchUp(from) = batch.pass
             && assigned.first_uncounted() == Some(from)
         {
@@ -227,7 +226,7 @@ impl QueueWindow {
     }
 
     pub(crate) fn fence(self: &Arc<Self>, queue: QueueHash) -> Arc<dyn BacklogFence> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let heads = state
             .partitions
             .iter()

@@ -1,11 +1,9 @@
 //! What splitting a request needs to know about earlier requests.
 
-use std::sync::{
-    PoisonError, RwLock, RwLockReadGuard,
-    atomic::{AtomicI64, Ordering},
-};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use hashbrown::HashMap;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// Above this many metric names, all are evicted. The next samples restore those that are in use.
 const NAMES_MAX: usize = 100_000;
@@ -40,7 +38,7 @@ impl SplitHistory {
     pub(crate) fn read_names(&self) -> NameLookup<'_> {
         NameLookup {
             history: self,
-            known: self.names.read().unwrap_or_else(PoisonError::into_inner),
+            known: self.names.read(),
             added: HandledNames::new(),
         }
     }
@@ -75,11 +73,7 @@ impl NameLookup<'_> {
             return;
         }
 
-        let mut names = self
-            .history
-            .names
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.history.names.write();
         if names.len() > NAMES_MAX {
             names.clear();
         }

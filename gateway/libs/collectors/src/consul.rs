@@ -2,13 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
     time::Duration,
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream};
 use http::StatusCode;
+use parking_lot::Mutex;
 use percent_encoding::utf8_percent_encode;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -271,8 +271,8 @@ impl ConsulCollector {
                     let path = format!("/v1/health/service/{}", utf8_percent_encode(&name, PATH));
                     let path = self.with_consistency(&path);
                     let answer = self.decode::<Vec<ServiceInstance>>(&path).await;
-                    if let (Err(failure), Ok(mut why)) = (&answer, why.lock()) {
-                        why.get_or_insert_with(|| failure.to_string());
+                    if let Err(failure) = &answer {
+                        why.lock().get_or_insert_with(|| failure.to_string());
                     }
                     answer.ok()
                 }
@@ -293,7 +293,7 @@ impl ConsulCollector {
             services.are_all &= !is_late;
             drop(answers);
             let late = || format!("not all requests finished within {:?}", self.options.limit);
-            let why = why.into_inner().unwrap_or_default();
+            let why = why.into_inner();
             let why = why.or_else(|| is_late.then(late));
             let part = format!("Consul services at {}", self.place);
             self.said.failed(&part, why.as_ref());

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -13,6 +13,7 @@ use ::kafka::{
     cluster::{ClusterMetadata, ConsumerGroup},
 };
 use futures::{StreamExt, future::join_all, stream};
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
@@ -105,7 +106,7 @@ impl KafkaCollector {
         metrics_group.topics(&metadata, &self.options.topics, &ends);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs_f64() * 1000.0;
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         history.retain(|partition, _| ends.latest.contains_key(partition));
         for (partition, end) in &ends.latest {
             let known = history.entry(partition.clone()).or_default();
@@ -118,15 +119,14 @@ impl KafkaCollector {
     }
 
     async fn metadata(&self) -> Result<Arc<ClusterMetadata>, KafkaError> {
-        let lock = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().clone();
+        let known = self.known.lock().clone();
         if let Some((at, metadata)) = known
             && at.elapsed() < self.options.refresh_interval
         {
             return Ok(metadata);
         }
         let metadata = Arc::new(self.cluster.metadata().await?);
-        *lock() = Some((Instant::now(), metadata.clone()));
+        *self.known.lock() = Some((Instant::now(), metadata.clone()));
         Ok(metadata)
     }
 
@@ -134,7 +134,7 @@ impl KafkaCollector {
     /// changed.
     fn missing(&self, part: &str, why: Option<&KafkaError>) {
         if why.is_some() {
-            *self.known.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.known.lock() = None;
         }
         self.said.failed(part, why);
     }

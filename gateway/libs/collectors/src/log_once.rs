@@ -1,10 +1,8 @@
 //! Logs a collection failure once, and again only when its cause changes.
 
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, fmt::Display};
+
+use parking_lot::Mutex;
 
 /// The last logged error of each failing part of a collector.
 #[derive(Debug, Default)]
@@ -14,7 +12,7 @@ impl LogOnce {
     /// Records the result of `part` and returns whether its error needs to be logged. `None` means
     /// success.
     pub(crate) fn should_log(&self, part: &str, why: Option<&str>) -> bool {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.0.lock();
         let Some(why) = why else {
             said.remove(part);
             return false;

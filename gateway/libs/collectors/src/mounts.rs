@@ -10,11 +10,12 @@ use std::{
     fs, io,
     os::unix::ffi::OsStrExt,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rustix::{
     fs::{StatVfs, statvfs},
     io::Errno,
@@ -93,7 +94,7 @@ impl PendingMounts {
     }
 
     fn asked<T>(&self, action: impl FnOnce(&mut BTreeMap<String, Instant>) -> T) -> T {
-        action(&mut self.asked.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.asked.lock())
     }
 
     fn is_stuck(&self, point: &str, timeout: Duration) -> bool {

@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Buf;
+use parking_lot::Mutex;
 use rdkafka::{
     Offset,
     consumer::{BaseConsumer, Consumer},
@@ -20,7 +21,6 @@ use crate::{
     consumer::OffsetCommit,
     context::CallbackContext,
     detached::{self, DetachedDrop},
-    lock,
     partition::{offsets, to_list},
     tls::TlsOptions,
     tunnel::BrokerTunnel,
@@ -207,7 +207,7 @@ impl ClusterClient {
 
     fn shared(&self) -> Result<Arc<QueryClient>, KafkaError> {
         let tls = self.settings.current_tls()?;
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         match &*shared {
             Some(client) if client.tls == tls => Ok(client.clone()),
             _ => Ok(shared

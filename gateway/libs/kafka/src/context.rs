@@ -3,17 +3,18 @@
 use std::{
     collections::{BTreeSet, HashMap},
     error::Error,
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, mpsc},
     time::{Duration, UNIX_EPOCH},
 };
 
+use parking_lot::Mutex;
 use rdkafka::{
     ClientContext, client::OAuthToken, config::RDKafkaLogLevel, consumer::ConsumerContext,
 };
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
-    ClusterSettings, ErrorCode, KafkaError, lock,
+    ClusterSettings, ErrorCode, KafkaError,
     sasl::{SaslMechanism, TokenProvider},
     tunnel::BrokerTunnel,
 };
@@ -65,12 +66,12 @@ impl<R> CallbackContext<R> {
 
     /// Returns the last error that librdkafka reported in the background, if it is recent.
     pub(crate) fn recent_error(&self) -> Option<KafkaError> {
-        let (at, error) = lock(&self.last_error).clone()?;
+        let (at, error) = self.last_error.lock().clone()?;
         (at.elapsed() < ERROR_LIFETIME).then_some(error)
     }
 
     pub(crate) fn clear_error(&self) {
-        *lock(&self.last_error) = None;
+        *self.last_error.lock() = None;
     }
 
     /// Adds the likely cause to a timeout, such as a refused connection or an invalid password.
@@ -86,17 +87,17 @@ impl<R> CallbackContext<R> {
 
     /// Returns the group member ID. It requires the property `debug=cgrp`.
     pub(crate) fn member_id(&self) -> String {
-        lock(&self.member_id).clone()
+        self.member_id.lock().clone()
     }
 
     /// Returns the topics whose ID has changed since the last call. It requires `debug=topic`.
     pub(crate) fn take_recreated_topics(&self) -> BTreeSet<String> {
-        std::mem::take(&mut lock(&self.recreated_topics))
+        std::mem::take(&mut self.recreated_topics.lock())
     }
 
     /// Logs a warning, unless one of the same kind was logged recently.
     pub(crate) fn warn(&self, kind: &str, message: &str) {
-        let mut last = lock(&self.last_warnings);
+        let mut last = self.last_warnings.lock();
         if last
             .get(kind)
             .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
@@ -114,10 +115,11 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
         match (level, facility) {
             // `rdkafka` has no safe accessor for the member ID. This line ends with it, in quotes.
             (_, "MEMBERID") => {
-                *lock(&self.member_id) = message.rsplit('"').nth(1).unwrap_or_default().to_owned();
+                *self.member_id.lock() = message.rsplit('"').nth(1).unwrap_or_default().to_owned();
             }
             (RDKafkaLogLevel::Debug, "METADATA") => {
-                lock(&self.recreated_topics)
+                self.recreated_topics
+                    .lock()
                     .extend(parse_recreated_topic(message).map(str::to_owned));
             }
             (RDKafkaLogLevel::Debug, _) => tracing::trace!(facility, "{message}"),
@@ -144,7 +146,7 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
             .map(|tunnel| tunnel.explain_error(reason));
         let reason = explained.as_deref().unwrap_or(reason);
         self.warn(&format!("{code:?}"), reason);
-        *lock(&self.last_error) = Some((Instant::now(), KafkaError::new(code, reason)));
+        *self.last_error.lock() = Some((Instant::now(), KafkaError::new(code, reason)));
     }
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {

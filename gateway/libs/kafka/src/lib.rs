@@ -21,14 +21,8 @@ mod settings;
 pub mod tls;
 pub mod tunnel;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use cluster::ClusterClient;
 pub use error::{BoxError, KafkaError};
 pub use partition::{PartitionEnd, PartitionId};
 pub use rdkafka::error::RDKafkaErrorCode as ErrorCode;
 pub use settings::{ClusterSettings, IDLE_TIMEOUT};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -7,15 +7,10 @@
 mod peer;
 mod protocol;
 
-use std::{
-    collections::HashMap,
-    fmt, io,
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, fmt, io, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -23,7 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{BoxError, lock};
+use crate::BoxError;
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -83,14 +78,14 @@ impl BrokerTunnel {
 
     /// The addresses of the open ports of these brokers.
     pub(crate) fn local_addresses(&self, brokers: &[String]) -> Vec<String> {
-        let ports = lock(&self.0.ports);
+        let ports = self.0.ports.lock();
         let open = brokers.iter().filter_map(|broker| ports.get(broker));
         open.map(|port| format!("{LOOPBACK}:{port}")).collect()
     }
 
     /// The broker behind a loopback port.
     pub(crate) fn find_broker(&self, local_port: i32) -> Option<String> {
-        let ports = lock(&self.0.ports);
+        let ports = self.0.ports.lock();
         let (broker, _) = ports
             .iter()
             .find(|(_, port)| i32::from(**port) == local_port)?;
@@ -100,11 +95,11 @@ impl BrokerTunnel {
     /// Adds what librdkafka cannot know to its error message: the broker, and why it is unreachable.
     pub(crate) fn explain_error(&self, message: &str) -> String {
         let mut explained = message.to_owned();
-        for (broker, port) in &*lock(&self.0.ports) {
+        for (broker, port) in &*self.0.ports.lock() {
             explained = explained.replace(&format!("{LOOPBACK}:{port}/"), &format!("{broker}/"));
         }
 
-        match lock(&self.0.failures).values().min() {
+        match self.0.failures.lock().values().min() {
             Some(failure) => format!("{failure}; {explained}"),
             None => explained,
         }
@@ -119,7 +114,7 @@ impl Drop for BrokerTunnel {
 
 impl TunnelState {
     fn open_port(self: &Arc<Self>, broker: &str) -> io::Result<u16> {
-        let mut ports = lock(&self.ports);
+        let mut ports = self.ports.lock();
         if let Some(port) = ports.get(broker) {
             return Ok(*port);
         }
@@ -156,7 +151,7 @@ impl TunnelState {
     /// Records a failure before the connection closes, so that librdkafka's error can include it.
     async fn serve_client(self: Arc<Self>, mut client: TcpStream, broker: String) {
         if let Err(error) = self.relay_connection(&mut client, &broker).await {
-            lock(&self.failures).insert(broker, error.to_string());
+            self.failures.lock().insert(broker, error.to_string());
         }
     }
 
@@ -170,7 +165,7 @@ impl TunnelState {
         }
         client.set_nodelay(true)?;
         let stream = self.dialer.dial(broker).await?;
-        lock(&self.failures).remove(broker);
+        self.failures.lock().remove(broker);
 
         match protocol::relay_frames(client, stream, &|broker| self.open_port(broker)).await {
             // Either side may close the connection at any time.

@@ -3,10 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,6 +20,7 @@ use kafka::{
     tls::{TlsOptions, TlsProvider},
     tunnel::{BrokerDialer, BrokerStream, BrokerTunnel},
 };
+use parking_lot::Mutex;
 use rdkafka::{
     Offset,
     consumer::{BaseConsumer, CommitMode, Consumer},
@@ -175,11 +173,11 @@ struct RecordingHandler {
 
 impl RecordHandler for RecordingHandler {
     fn assigned(&self, member: &str, _: &[PartitionId]) {
-        *self.member.lock().unwrap() = member.to_owned();
+        *self.member.lock() = member.to_owned();
     }
 
     fn failed(&self, error: &KafkaError) {
-        self.errors.lock().unwrap().push_str(&error.to_string());
+        self.errors.lock().push_str(&error.to_string());
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
@@ -188,7 +186,7 @@ impl RecordHandler for RecordingHandler {
                 assert_eq!(record.value.unwrap(), vec![b'x'; 300]);
                 assert_eq!(record.headers, [("name".to_owned(), Bytes::from("value"))]);
                 let key = record.key.unwrap();
-                self.keys.lock().unwrap().push(key.clone());
+                self.keys.lock().push(key.clone());
                 if key == "stall" {
                     std::future::pending::<()>().await;
                 }
@@ -217,9 +215,9 @@ async fn records_of_every_codec_are_consumed_once_and_committed() {
     cluster
         .consume(PartitionEnd::Earliest, &handler, committed)
         .await;
-    assert_eq!(handler.keys.lock().unwrap().len(), 15);
+    assert_eq!(handler.keys.lock().len(), 15);
     // The mock uses addresses as member IDs.
-    assert!(handler.member.lock().unwrap().starts_with("0x"));
+    assert!(handler.member.lock().starts_with("0x"));
 }
 
 #[tokio::test]
@@ -229,7 +227,7 @@ async fn initial_offsets_are_committed_but_unprocessed_records_are_not() {
     let scenario = async {
         wait_until(async || cluster.committed().await == [1, 0]).await;
         cluster.write(&["stall"]).await;
-        wait_until(async || *handler.keys.lock().unwrap() == ["stall"]).await;
+        wait_until(async || *handler.keys.lock() == ["stall"]).await;
     };
     cluster
         .consume(PartitionEnd::Latest, &handler, scenario)
@@ -257,7 +255,7 @@ async fn offset_out_of_range_resumes_at_the_oldest_record() {
     cluster
         .consume(PartitionEnd::Latest, &handler, committed)
         .await;
-    assert_eq!(*handler.keys.lock().unwrap(), ["a", "a"]);
+    assert_eq!(*handler.keys.lock(), ["a", "a"]);
 }
 
 #[tokio::test]
@@ -265,13 +263,7 @@ async fn token_provider_errors_are_reported() {
     let (mut cluster, handler) = (TestCluster::start(), RecordingHandler::default());
     let tokens = TokenProvider::new(|| Box::pin(async { Err("identity is disabled".into()) }));
     cluster.settings.sasl = Some(SaslMechanism::Token(tokens));
-    let reported = wait_until(async || {
-        handler
-            .errors
-            .lock()
-            .unwrap()
-            .contains("identity is disabled")
-    });
+    let reported = wait_until(async || handler.errors.lock().contains("identity is disabled"));
     cluster
         .consume(PartitionEnd::Latest, &handler, reported)
         .await;
@@ -372,7 +364,7 @@ impl BrokerDialer for RecordingDialer {
         &'a self,
         broker: &'a str,
     ) -> BoxFuture<'a, Result<Box<dyn BrokerStream>, BoxError>> {
-        self.0.lock().unwrap().push(broker.to_owned());
+        self.0.lock().push(broker.to_owned());
         Box::pin(async move {
             let stream = tokio::net::TcpStream::connect(broker).await?;
             Ok(Box::new(stream) as Box<dyn BrokerStream>)
@@ -415,7 +407,7 @@ async fn advertised_brokers_are_reached_through_the_tunnel() {
             committed,
         )
         .await;
-    assert!(dialer.0.lock().unwrap().contains(&advertised));
+    assert!(dialer.0.lock().contains(&advertised));
 
     let metadata = ClusterClient::new(cluster.settings.clone())
         .metadata()

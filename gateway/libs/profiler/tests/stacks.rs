@@ -7,14 +7,12 @@ use std::{
     io::ErrorKind,
     path::Path,
     process::{self, Child, Command},
-    sync::{
-        PoisonError, RwLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     thread::{self, sleep},
     time::Duration,
 };
 
+use parking_lot::RwLock;
 use profiler::{FrameOrigin, ProfileSnapshot, Profiler, StackFrame};
 
 /// Held exclusively while this process profiles itself, so that no other test adds samples.
@@ -94,7 +92,7 @@ fn names<'t>(stack: &[&'t StackFrame]) -> Vec<&'t str> {
 
 #[test]
 fn unwinds_with_and_without_frame_pointers() {
-    let _guard = PROCESS_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROCESS_LOCK.read();
     let folder = tempfile::tempdir().unwrap();
     for (name, flag) in [
         ("with", "-fno-omit-frame-pointer"),
@@ -125,7 +123,7 @@ fn unwinds_with_and_without_frame_pointers() {
 
 #[test]
 fn unwinds_stripped_executable() {
-    let _guard = PROCESS_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROCESS_LOCK.read();
     let Some(mut profiler) = start(false) else {
         return;
     };
@@ -139,7 +137,7 @@ fn unwinds_stripped_executable() {
 
 #[test]
 fn symbolizes_exited_process() {
-    let _guard = PROCESS_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROCESS_LOCK.read();
     let Some(mut profiler) = start(false) else {
         return;
     };
@@ -170,7 +168,7 @@ fn busy(until: &AtomicBool) -> u64 {
 
 #[test]
 fn self_profile_includes_threads_started_later() {
-    let _guard = PROCESS_LOCK.write().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROCESS_LOCK.write();
     let mut profiler = match Profiler::start_own(100) {
         Ok(profiler) => profiler,
         Err(error) => {

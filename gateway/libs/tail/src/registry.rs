@@ -4,8 +4,10 @@
 use std::{
     collections::HashMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::Mutex;
 
 use crate::ReadPosition;
 
@@ -58,22 +60,18 @@ impl FileRegistry {
     pub fn new(places: impl IntoIterator<Item = ReadPosition>) -> Self {
         let known = Self::default();
         for place in places {
-            known.lock().remember(place);
+            known.0.lock().remember(place);
         }
         known
     }
 
-    fn lock(&self) -> MutexGuard<'_, RegistryState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add_log(&self, path: &Path) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.logs.entry(path.to_owned()).or_default().count += 1;
     }
 
     pub(crate) fn remove_log(&self, path: &Path) {
-        let logs = &mut self.lock().logs;
+        let logs = &mut self.0.lock().logs;
         if let Some(log) = logs.get_mut(path) {
             log.count -= 1;
             if log.count == 0 {
@@ -84,25 +82,25 @@ impl FileRegistry {
 
     /// Whether this canonical path is being tailed.
     pub(crate) fn is_log(&self, path: &Path) -> bool {
-        self.lock().logs.contains_key(path)
+        self.0.lock().logs.contains_key(path)
     }
 
     /// Records that the tailer of `path` has caught up with the file at that path.
     pub(crate) fn settle(&self, path: &Path, now: u64) {
-        if let Some(log) = self.lock().logs.get_mut(path) {
+        if let Some(log) = self.0.lock().logs.get_mut(path) {
             log.settled = log.settled.max(now);
         }
     }
 
     /// Returns when the tailer of `path` was last caught up.
     pub(crate) fn settled(&self, path: &Path) -> u64 {
-        let state = self.lock();
+        let state = self.0.lock();
         state.logs.get(path).map_or(u64::MAX, |log| log.settled)
     }
 
     /// Returns when an unread file was first seen.
     pub(crate) fn seen(&self, id: u64, now: u64) -> u64 {
-        let seen = &mut self.lock().seen;
+        let seen = &mut self.0.lock().seen;
         if let Some(since) = seen.get_mut(&id) {
             // The clock may have been set back.
             *since = now.min(*since);
@@ -121,52 +119,52 @@ impl FileRegistry {
             place: None,
             reader: Some(log.clone()),
         };
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.seen.remove(&id);
         state.files.insert(id, file);
     }
 
     /// Returns the path of the tailer that reads a file.
     pub(crate) fn reader(&self, id: u64) -> Option<Arc<Path>> {
-        self.lock().files.get(&id)?.reader.clone()
+        self.0.lock().files.get(&id)?.reader.clone()
     }
 
     /// Returns the position in a file that is no longer being read.
     pub(crate) fn place(&self, id: u64) -> Option<ReadPosition> {
-        let state = self.lock();
+        let state = self.0.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_none());
         file?.place
     }
 
     /// Returns the positions with this [`ReadPosition::text_key`].
     pub(crate) fn read_positions(&self, key: u64) -> Vec<ReadPosition> {
-        let state = self.lock();
+        let state = self.0.lock();
         state.texts.get(&key).cloned().unwrap_or_default()
     }
 
     /// Returns the position in a file that is being read.
     pub(crate) fn progress(&self, id: u64) -> Option<ReadPosition> {
-        let state = self.lock();
+        let state = self.0.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_some());
         file?.place
     }
 
     /// Updates the position in a file that is being read.
     pub(crate) fn read(&self, place: ReadPosition) {
-        if let Some(file) = self.lock().files.get_mut(&place.file) {
+        if let Some(file) = self.0.lock().files.get_mut(&place.file) {
             file.place = Some(place);
         }
     }
 
     /// Records the position in a file that its tailer has moved on from.
     pub(crate) fn remember(&self, place: ReadPosition) {
-        self.lock().remember(place);
+        self.0.lock().remember(place);
     }
 
     /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
     /// useful only while the file exists.
     pub(crate) fn leave(&self, place: ReadPosition, log: &Arc<Path>, is_there: bool) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let file = state.files.get(&place.file);
         let is_readers = file.and_then(|file| file.reader.as_ref()) == Some(log);
         if is_readers {

@@ -1,10 +1,9 @@
 //! A bounded cookie jar. Load balancers use cookies for session affinity, and many probed sites
 //! require them across redirects.
 
-use std::sync::{Mutex, PoisonError};
-
 use cookie_store::{Cookie, CookieDomain, CookieStore};
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::Mutex;
 use url::Url;
 
 /// Maximum number of cookies. A load balancer sets one or two, and further ones are ignored.
@@ -20,7 +19,7 @@ pub struct CookieJar(Mutex<CookieStore>);
 impl CookieJar {
     /// Stores the cookies that a response for `url` sets, and removes those that it expires.
     pub fn keep(&self, url: &Url, headers: &HeaderMap) {
-        let mut store = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut store = self.0.lock();
         let lines = headers.get_all(header::SET_COOKIE).iter();
         for cookie in lines.filter_map(|line| parse(url, line)) {
             let domain = String::from(&cookie.domain);
@@ -37,7 +36,7 @@ impl CookieJar {
 
     /// Returns the `Cookie` header for a request to `url`, if any cookie applies.
     pub fn header(&self, url: &Url) -> Option<HeaderValue> {
-        let store = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let store = self.0.lock();
         let pairs: Vec<String> = store
             .get_request_values(url)
             .map(|(name, value)| format!("{name}={value}"))

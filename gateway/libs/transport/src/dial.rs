@@ -85,7 +85,7 @@ pub struct DialSettings {
 pub struct Dialer {
     settings: Arc<DialSettings>,
     connector: HttpConnector,
-    permits: Option<Arc<std::sync::Mutex<Permits>>>,
+    permits: Option<Arc<parking_lot::Mutex<Permits>>>,
 }
 
 /// One semaphore per host and port. They are never removed, because a client uses only a few.
@@ -208,7 +208,7 @@ impl Dialer {
         let permits = self.permits.as_ref()?;
         let host = destination.authority()?.as_str().to_owned();
         let semaphore = {
-            let mut permits = permits.lock().expect("the permit lock is never poisoned");
+            let mut permits = permits.lock();
             let limit = self
                 .settings
                 .connections_per_host

@@ -11,7 +11,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -30,6 +30,7 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use tokio::{
     net::lookup_host,
@@ -181,10 +182,6 @@ struct SendError {
     is_refused: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ConnectionPool {
     pub(super) fn new(dialer: Dialer, settings: &ClientSettings) -> Self {
         let mut http1 = http1::Builder::new();
@@ -248,7 +245,7 @@ impl ConnectionPool {
     }
 
     fn host(&self, origin: &HostOrigin) -> Arc<PooledHost> {
-        let mut hosts = lock(&self.shared.hosts);
+        let mut hosts = self.shared.hosts.lock();
         if let Some(host) = hosts.get(origin) {
             return host.clone();
         }
@@ -277,14 +274,14 @@ impl ConnectionPool {
         let started_at = Instant::now();
         // With HTTP/2 one connection serves many requests, so wait for the first one.
         let may_share = origin.0 == Scheme::HTTPS && self.shared.idle_per_host > 0;
-        let is_exclusive = || lock(&host.connections).is_exclusive;
+        let is_exclusive = || host.connections.lock().is_exclusive;
         let mut dial_guard = None;
         if may_share && !is_exclusive() {
             dial_guard = Some(host.opening.lock().await);
             if let Some(available) = self.shared.check_out(host, after) {
                 return Ok(available);
             }
-            if let Some((failed_at, cause)) = lock(&host.connections).failure.clone()
+            if let Some((failed_at, cause)) = host.connections.lock().failure.clone()
                 && failed_at > started_at
             {
                 return Err(cause);
@@ -364,7 +361,7 @@ impl ConnectionPool {
     /// dropped.
     fn refresh_addresses(&self, origin: &HostOrigin, host: &Arc<PooledHost>) {
         let name = bare(origin.1.host());
-        let mut connections = lock(&host.connections);
+        let mut connections = host.connections.lock();
         let is_due = connections
             .confirmed
             .is_none_or(|last| last.elapsed() > CONFIRM_EVERY);
@@ -383,7 +380,7 @@ impl ConnectionPool {
             let lookup = timeout(CONFIRM_TIMEOUT, lookup_host((name, port))).await;
             // A DNS failure must not close working connections.
             if let Ok(Ok(lookup)) = lookup {
-                lock(&host.connections).addresses = lookup.map(|address| address.ip()).collect();
+                host.connections.lock().addresses = lookup.map(|address| address.ip()).collect();
             }
         });
     }
@@ -397,7 +394,7 @@ impl PoolState {
         host: &PooledHost,
     ) -> Result<CheckedOutConnection, NoResponseError> {
         let opened = self.handshake(origin).await;
-        let mut connections = lock(&host.connections);
+        let mut connections = host.connections.lock();
         match &opened {
             Ok(connection) => {
                 // The address may have been added to the name since the last lookup.
@@ -492,7 +489,7 @@ impl PoolState {
     /// Takes an available connection that was opened after `after`, if that is given.
     fn check_out(&self, host: &PooledHost, after: Option<Instant>) -> Option<CheckedOutConnection> {
         let encryption = self.dialer.encryption();
-        let mut connections = lock(&host.connections);
+        let mut connections = host.connections.lock();
         connections.evict_unusable(self.idle_timeout, encryption.as_ref());
 
         let fits = |state: &ConnectionState| after.is_none_or(|after| state.opened > after);
@@ -513,7 +510,7 @@ impl PoolState {
 
     /// Returns an idle connection to the pool.
     fn check_in(self: &Arc<Self>, host: &PooledHost, connection: ExclusiveConnection) {
-        let mut connections = lock(&host.connections);
+        let mut connections = host.connections.lock();
         if connections.idle.len() >= self.idle_per_host {
             return;
         }
@@ -547,8 +544,8 @@ async fn sweep(shared: Weak<PoolState>) {
         });
 
         let encryption = shared.dialer.encryption();
-        lock(&shared.hosts).retain(|_, host| {
-            let mut connections = lock(&host.connections);
+        shared.hosts.lock().retain(|_, host| {
+            let mut connections = host.connections.lock();
             connections.evict_unusable(shared.idle_timeout, encryption.as_ref());
             let is_used = !connections.idle.is_empty() || !connections.shared.is_empty();
             is_used || Arc::strong_count(host) > 1

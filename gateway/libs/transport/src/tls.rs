@@ -19,11 +19,12 @@ mod x509;
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use rustls::{
     ClientConfig, Error, InconsistentKeys, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
@@ -391,10 +392,7 @@ impl<T> ReloadingConfig<T> {
             return false;
         }
 
-        let mut file_states = self
-            .file_states
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut file_states = self.file_states.lock();
         if file_states.checked_at.elapsed() < self.interval {
             return false;
         }

@@ -1,15 +1,12 @@
 //! Tests with a segment written by Prometheus's own code. It has 6,000 samples of one series in
 //! records that span pages, and one histogram of each type.
 
-use std::{
-    io::Read,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{io::Read, path::Path, sync::Arc};
 
 use axum::{Router, http::StatusCode, routing::post};
 use bytes::Bytes;
 use clap::Parser;
+use parking_lot::Mutex;
 use prost::Message;
 use protos::prometheus::messages::{
     Count, ZeroCount,
@@ -60,14 +57,14 @@ async fn start_backend(mut newest: i64) -> (String, AcceptedRequests) {
             return (StatusCode::BAD_REQUEST, "out of order sample\n");
         }
         newest = times.into_iter().max().unwrap_or(newest);
-        recorded.lock().unwrap().push(request);
+        recorded.lock().push(request);
         (StatusCode::NO_CONTENT, "")
     };
 
     let respond = Arc::new(Mutex::new(respond));
     let router = Router::new().route(
         "/push",
-        post(async move |body: Bytes| (respond.lock().unwrap())(body)),
+        post(async move |body: Bytes| (respond.lock())(body)),
     );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/push", listener.local_addr().unwrap());
@@ -99,7 +96,7 @@ async fn replays_only_samples_missing_from_backend() {
     assert_eq!(sent.account.refused["out_of_order"].samples, 50);
     assert_eq!(sent.newest, START_MILLIS + 5999);
 
-    let accepted = accepted.lock().unwrap();
+    let accepted = accepted.lock();
     let samples = accepted.iter().flat_map(|request| &request.timeseries);
     let samples: Vec<_> = samples.flat_map(|series| &series.samples).collect();
     assert_eq!(samples.len(), 4950);

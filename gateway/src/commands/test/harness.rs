@@ -7,13 +7,14 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
         mpsc,
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use protos::prometheus::Written;
 use syntax::{Object, SourceFile, Value, did_you_mean};
 use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep};
@@ -232,7 +233,7 @@ impl TestHarness {
                     }
                 };
                 let refused = refused.map(|reason| format!("{id} refused the input: {reason}"));
-                lock(&refusals).extend(refused);
+                refusals.lock().extend(refused);
                 waiting.fetch_sub(1, Ordering::Relaxed);
             });
             self.settle().await;
@@ -242,7 +243,7 @@ impl TestHarness {
 
     /// Returns the errors for refused and still pending input.
     pub(super) fn refusals(&self) -> Vec<String> {
-        let mut refusals = lock(&self.refusals).clone();
+        let mut refusals = self.refusals.lock().clone();
         if self.waiting.load(Ordering::Relaxed) > 0 {
             refusals
                 .push("a component has not accepted its input by the end of the test".to_owned());
@@ -283,16 +284,16 @@ impl TestHarness {
         let captured = self.captured.get(id).cloned().unwrap_or_default();
         if self.part(id)?.1 == TestRole::Serves {
             let new = self.read_queued(id).await?;
-            lock(&captured).extend(new);
+            captured.lock().extend(new);
         }
-        let batches = lock(&captured).clone();
+        let batches = captured.lock().clone();
         Ok(batches)
     }
 
     /// Clears a component's captured output.
     pub(super) fn clear_output(&self, id: &str) {
         if let Some(captured) = self.captured.get(id) {
-            lock(captured).clear();
+            captured.lock().clear();
         }
     }
 
@@ -433,7 +434,7 @@ impl TestHarness {
         let captured = self
             .captured
             .values()
-            .map(|captured| lock(captured).len())
+            .map(|captured| captured.lock().len())
             .sum();
         (written, self.waiting.load(Ordering::Relaxed), captured)
     }
@@ -462,7 +463,7 @@ pub(super) fn are_targets(data: &[Value]) -> bool {
 async fn capture_output(mut tap: Tap, captured: CapturedOutput) {
     loop {
         match tap.recv().await {
-            Ok(batch) => lock(&captured).push(batch),
+            Ok(batch) => captured.lock().push(batch),
             Err(RecvError::Lagged(missed)) => {
                 tracing::error!(
                     missed,
@@ -472,9 +473,4 @@ async fn capture_output(mut tap: Tap, captured: CapturedOutput) {
             Err(RecvError::Closed) => return,
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave these lists in an inconsistent state.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! Logins, delegation, and tenants that the data names.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{Json, routing::get};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp, jwk::Jwk};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::{PushProtocol::*, *};
@@ -105,7 +106,7 @@ impl MockIssuer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let key = Arc::<Mutex<Option<Jwk>>>::default();
         let keys = async |State(key): State<Arc<Mutex<Option<Jwk>>>>| {
-            let key = key.lock().unwrap().clone();
+            let key = key.lock().clone();
             let keys = key.map(|key| Json(json!({"keys": [{"kty": "future"}, key]})));
             keys.ok_or(StatusCode::SERVICE_UNAVAILABLE)
         };
@@ -120,7 +121,7 @@ impl MockIssuer {
 
     fn publish(&self, key: Option<&EncodingKey>) {
         let jwk = key.map(|key| Jwk::from_encoding_key(key, Algorithm::ES256).unwrap());
-        *self.key.lock().unwrap() = jwk;
+        *self.key.lock() = jwk;
     }
 }
 

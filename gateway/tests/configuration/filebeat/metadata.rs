@@ -1,15 +1,12 @@
 //! Metadata processors and autodiscover, against mocks of Docker, Kubernetes and cloud APIs.
 
-use std::{
-    fs,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{fs, path::Path, sync::Arc};
 
 use axum::{
     Router,
     http::{StatusCode, Uri},
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -20,7 +17,7 @@ use super::{column, command, run, run_on};
 async fn serve(responses: Vec<(&'static str, Value)>) -> String {
     let responses = Arc::new(Mutex::new(responses));
     let routes = Router::new().fallback(move |uri: Uri| async move {
-        let mut responses = responses.lock().unwrap();
+        let mut responses = responses.lock();
         let matches = |index: &usize| uri.path().ends_with(responses[*index].0);
         let found: Vec<_> = (0..responses.len()).filter(matches).collect();
         let body = match found[..] {

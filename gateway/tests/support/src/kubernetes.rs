@@ -1,12 +1,7 @@
 //! A mock Kubernetes API server with lists, watches, container logs, expired resource versions,
 //! restarts and failures.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
@@ -15,6 +10,7 @@ use axum::{
     http::{Response, StatusCode, header},
 };
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -90,13 +86,13 @@ impl MockApiServer {
 
     /// The latest resource version.
     pub fn version(&self) -> u64 {
-        self.state.lock().unwrap().version
+        self.state.lock().version
     }
 
     /// Starts or restarts the pod's only container.
     pub fn begin(&self, pod: &str) {
         let (path, name) = pod.rsplit_once('/').unwrap();
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let instances = state.logs.entry(pod.to_owned()).or_default();
         if let Some(last) = instances.last_mut() {
             last.has_ended = true;
@@ -125,7 +121,7 @@ impl MockApiServer {
 
     /// Appends a line to the pod's log.
     pub fn write(&self, pod: &str, time: Timestamp, line: &str) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let instances = state.logs.get_mut(pod).unwrap();
         let instance = instances.last_mut().unwrap();
         instance.lines.push((time, line.to_owned()));
@@ -135,19 +131,19 @@ impl MockApiServer {
 
     /// The number of readers of the pod's log.
     pub fn readers(&self, pod: &str) -> usize {
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         let instance = state.logs[pod].last().unwrap();
         Arc::strong_count(&instance.readers) - 1
     }
 
     /// The number of open watches.
     pub fn watches(&self) -> usize {
-        Arc::strong_count(&self.state.lock().unwrap().watches) - 1
+        Arc::strong_count(&self.state.lock().watches) - 1
     }
 
     /// Discards the pod's log, as a rotation does.
     pub fn rotate(&self, pod: &str) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let instances = state.logs.get_mut(pod).unwrap();
         instances.last_mut().unwrap().lines.clear();
     }
@@ -164,7 +160,7 @@ impl MockApiServer {
 
     /// Adds, updates or deletes an object, and notifies watchers.
     pub fn set(&self, path: &str, name: &str, object: Option<Value>) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.version += 1;
         let version = state.version;
         let objects = state.objects.entry(path.to_owned()).or_default();
@@ -187,12 +183,12 @@ impl MockApiServer {
 
     /// Returns an existing object.
     pub fn object(&self, path: &str, name: &str) -> Value {
-        self.state.lock().unwrap().objects[path][name].clone()
+        self.state.lock().objects[path][name].clone()
     }
 
     /// Sends an event with a new resource version to the watchers of a path.
     pub fn send_event(&self, path: &str, event: impl Fn(u64) -> Value) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.version += 1;
         let version = state.version;
         state.log.push((version, path.to_owned(), event(version)));
@@ -202,18 +198,18 @@ impl MockApiServer {
 
     /// Expires all events so far.
     pub fn forget(&self) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.forgotten = state.version;
         state.log.clear();
     }
 
     pub fn instead(&self, answer: Option<Instead>) {
-        self.state.lock().unwrap().instead = answer;
+        self.state.lock().instead = answer;
     }
 
     /// The watch requests, or the other requests: path, query and authorization.
     pub fn asked(&self, is_watch: bool) -> Vec<(String, String, String)> {
-        let asked = self.state.lock().unwrap().asked.clone();
+        let asked = self.state.lock().asked.clone();
         let fits =
             |(_, query, _): &(String, String, String)| query.contains("watch=true") == is_watch;
         asked.into_iter().filter(fits).collect()
@@ -248,7 +244,7 @@ fn answer(
         let review = json!({ "metadata": {}, "spec": {}, "status": { "allowed": false } });
         return json(review.to_string());
     }
-    let mut locked = state.lock().unwrap();
+    let mut locked = state.lock();
     let asked = (path.clone(), query.clone(), authorization.to_owned());
     locked.asked.push(asked);
     if let Some(answer) = locked
@@ -299,7 +295,7 @@ fn answer(
         |(state, mut changed, seen, path, open)| async move {
             loop {
                 let found = {
-                    let locked = state.lock().unwrap();
+                    let locked = state.lock();
                     let mut log = locked.log.iter();
                     log.find(|(version, of, _)| *version > seen && *of == path)
                         .cloned()
@@ -336,7 +332,7 @@ fn log(
     let before = usize::from(asked.contains_key("previous"));
     let follows = asked.contains_key("follow");
     let (instance, reader) = {
-        let instances = &state.lock().unwrap().logs[pod];
+        let instances = &state.lock().logs[pod];
         let instance = instances.len() - 1 - before;
         (instance, instances[instance].readers.clone())
     };
@@ -347,7 +343,7 @@ fn log(
         async move {
             loop {
                 {
-                    let locked = state.lock().unwrap();
+                    let locked = state.lock();
                     let written = &locked.logs[&pod][instance];
                     if let Some((time, line)) = written.lines.get(seen) {
                         let is_old = since.is_some_and(|since| *time < since);

@@ -1,11 +1,9 @@
 //! The stored data and response mode of a mock backend.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::Router;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::wait_until;
 
@@ -61,7 +59,7 @@ impl<T: Clone + Send + 'static> MockStore<T> {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, StoreState<T>> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     pub fn set(&self, mood: ResponseMode) {

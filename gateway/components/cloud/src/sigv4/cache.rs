@@ -1,11 +1,9 @@
 //! Caches credentials and refreshes them before they expire.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
+use parking_lot::Mutex;
 
 use super::error::AwsError;
 
@@ -45,7 +43,7 @@ impl CredentialCache {
                     let lifetime = expiry.duration_since(now).unwrap_or_default();
                     expiry - MARGIN.min(lifetime / 2)
                 });
-                *self.lock() = Some((credentials.clone(), refresh_at));
+                *self.entry.lock() = Some((credentials.clone(), refresh_at));
                 Ok(credentials)
             }
             (Err(error), Some(credentials)) => {
@@ -59,7 +57,7 @@ impl CredentialCache {
     }
 
     fn fresh(&self, now: SystemTime) -> Option<Credentials> {
-        let entry = self.lock();
+        let entry = self.entry.lock();
         let (credentials, refresh_at) = entry.as_ref()?;
         refresh_at
             .is_none_or(|at| now < at)
@@ -68,15 +66,11 @@ impl CredentialCache {
 
     /// Schedules the next attempt and returns the cached credentials, unless they have expired.
     fn postpone_refresh(&self, now: SystemTime) -> Option<Credentials> {
-        let mut entry = self.lock();
+        let mut entry = self.entry.lock();
         let (credentials, refresh_at) = entry.as_mut()?;
         let expiry = credentials.expiry().filter(|expiry| now < *expiry)?;
         *refresh_at = Some(expiry.min(now + RETRY_INTERVAL));
         Some(credentials.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(Credentials, Option<SystemTime>)>> {
-        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

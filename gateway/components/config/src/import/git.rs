@@ -17,15 +17,12 @@ mod ssh;
 mod url;
 mod web;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER;
 use engine::graph::{self, ComponentContext, ComponentError, Health, ModuleContent};
 use gix::bstr::ByteSlice;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use support::ArgumentError;
 use syntax::Secret;
@@ -286,7 +283,7 @@ impl Component {
         self.arguments.repository(storage.to_owned(), ctx.id())
     }
 
-    fn stale(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        self.stale.lock().unwrap_or_else(PoisonError::into_inner)
+    fn stale(&self) -> parking_lot::MutexGuard<'_, Option<String>> {
+        self.stale.lock()
     }
 }

@@ -5,14 +5,10 @@ pub mod git;
 pub mod http;
 pub mod string;
 
-use std::{
-    fs,
-    io::Read,
-    path::Path,
-    sync::{Mutex, PoisonError},
-};
+use std::{fs, io::Read, path::Path};
 
 use engine::graph::{ComponentContext, ComponentError, Health, ModuleContent};
+use parking_lot::Mutex;
 use syntax::SourceFile;
 
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
@@ -37,13 +33,12 @@ impl ModuleSlot {
     }
 
     fn module(&self) -> ModuleContent {
-        let module = self.module.lock();
-        module.unwrap_or_else(PoisonError::into_inner).clone()
+        self.module.lock().clone()
     }
 
     /// Stores a module and returns whether it changed.
     fn replace(&self, new: ModuleContent) -> bool {
-        let mut module = self.module.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut module = self.module.lock();
         let changed = *module != new;
         *module = new;
         changed

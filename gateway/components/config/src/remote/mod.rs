@@ -5,13 +5,10 @@ pub mod kubernetes;
 pub mod s3;
 pub mod vault;
 
-use std::{
-    future::Future,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::Future, time::Duration};
 
 use engine::graph::{ComponentContext, ComponentError, Health};
+use parking_lot::Mutex;
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
@@ -32,12 +29,12 @@ impl<T: Clone + Default + PartialEq> CachedValue<T> {
     }
 
     fn get(&self) -> T {
-        let value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        let value = self.value.lock();
         value.clone()
     }
 
     fn set(&self, new: T) {
-        *self.value.lock().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.value.lock() = new;
     }
 
     /// Fetches on every tick and publishes changes. The previous value is kept if a fetch fails.

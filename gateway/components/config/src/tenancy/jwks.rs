@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use jsonwebtoken::{
     AlgorithmFamily, DecodingKey, Header,
     jwk::{Jwk, PublicKeyUse},
 };
+use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use support::blocks::http_client::{HttpClient, url};
@@ -80,13 +81,13 @@ impl SigningKeys {
 
     /// The login of a token that was verified before and has not expired.
     pub fn cached(&self, hash: &[u8; 32]) -> Option<Arc<Principal>> {
-        let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = self.verified.lock();
         let (principal, expiry) = verified.get(hash)?;
         (jsonwebtoken::get_current_timestamp() < *expiry).then(|| principal.clone())
     }
 
     pub fn cache(&self, hash: [u8; 32], principal: Arc<Principal>, expiry: u64) {
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         let weight = 1 + principal.tenants.len() / TENANTS_PER_ENTRY;
         if verified.len() * weight >= VERIFIED_MAX {
             verified.clear();
@@ -208,7 +209,7 @@ impl KeyCache {
 fn save_keys(path: &Path, published: &[Value]) {
     // Blocks with the same issuer share a file.
     static WRITING: Mutex<()> = Mutex::new(());
-    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _writing = WRITING.lock();
 
     if let Err(error) = state_file::replace(path, |file| serde_json::to_writer(file, published)) {
         tracing::warn!(path = %path.display(), "failed to save the signing keys of a JWT issuer: {error}");

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -12,6 +12,7 @@ use jsonwebtoken::{
     dangerous::{insecure_decode, insecure_decode_claims},
     errors::ErrorKind,
 };
+use parking_lot::Mutex;
 use serde_json::Value;
 use support::{
     ArgumentError,
@@ -91,7 +92,7 @@ impl SharedVerifiers {
         block: &JwtBlock,
         storage: Option<&Path>,
     ) -> Result<Arc<JwtVerifier>, ComponentError> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|verifier| verifier.strong_count() > 0);
         let mut running = all.iter().filter_map(Weak::upgrade);
         if let Some(verifier) = running.find(|verifier| verifier.block == *block) {

@@ -1,14 +1,12 @@
 //! Replaces invalid overrides with the last valid ones, which are saved in the storage directory.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use engine::{
     graph::{ComponentContext, ComponentError},
     tenancy::{LimitTable, state_file},
 };
+use parking_lot::Mutex;
 
 use super::{
     ReloadState,
@@ -41,11 +39,7 @@ pub(super) fn apply_overrides(
         .storage()
         .map(|storage| storage.join(OVERRIDES_FILE));
     let state = ctx.reload_state::<ReloadState>();
-    let mut state = state
-        .overrides
-        .0
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut state = state.overrides.0.lock();
     let saved =
         state.get_or_insert_with(|| path.as_deref().map(state_file::load).unwrap_or_default());
 

@@ -1,12 +1,6 @@
 //! Jaeger remote sampling: fetches sampling strategies as JSON over HTTP.
 
-use std::{
-    collections::HashMap,
-    convert::Infallible,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -23,6 +17,7 @@ use engine::{
 use http::{Request, Uri};
 use http_body_util::Full;
 use opentelemetry::trace::TraceId;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use support::{ArgumentError, bucket::TokenBucket};
 
@@ -273,7 +268,7 @@ impl SamplingStrategy {
 
 impl PerOperationSampler {
     fn keeps(&self, trace: TraceId, name: &str) -> bool {
-        let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rules = self.rules.lock();
         if let Some(rule) = rules.get(name) {
             return rule.keeps(trace);
         }

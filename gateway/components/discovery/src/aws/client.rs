@@ -1,13 +1,10 @@
 //! The region, credentials and API client shared by the AWS discovery components.
 
-use std::{
-    env,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{env, sync::Arc, time::Duration};
 
 use cloud::sigv4::{AwsEndpoint, CredentialScope, Sigv4, Sigv4Signer, endpoint};
 use engine::graph::ComponentError;
+use parking_lot::Mutex;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -117,18 +114,18 @@ impl AwsClient {
 
     /// Returns the cached session, or opens a new one.
     pub(crate) async fn session(&self) -> Result<Arc<AwsSession>, ComponentError> {
-        let kept = self.lock().clone();
+        let kept = self.session.lock().clone();
         if let Some(session) = kept {
             return Ok(session);
         }
         let session = Arc::new(self.open().await?);
-        *self.lock() = Some(session.clone());
+        *self.session.lock() = Some(session.clone());
         Ok(session)
     }
 
     /// Discards the session after a failure, in case the credentials have changed.
     pub(crate) fn forget(&self) {
-        *self.lock() = None;
+        *self.session.lock() = None;
     }
 
     async fn open(&self) -> Result<AwsSession, ComponentError> {
@@ -197,10 +194,6 @@ impl AwsClient {
             timeout: Duration::MAX,
         };
         Ok(AwsSession::new(endpoint, service, self.concurrency))
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<AwsSession>>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

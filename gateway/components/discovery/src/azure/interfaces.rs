@@ -1,12 +1,9 @@
 //! Fetches and caches the addresses of network interfaces.
 
-use std::{
-    collections::HashMap,
-    ops::RangeInclusive,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, ops::RangeInclusive};
 
 use cloud::{azure::ResourceManager, cloud_api::CloudApiError};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 
 use super::unless_deleted;
@@ -87,6 +84,6 @@ impl InterfaceCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<String, (NetworkInterface, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -32,7 +32,7 @@ async fn serve(zone: Zone) -> SocketAddr {
             let query = asked.queries[0].clone();
             let mut answer = Message::response(asked.metadata.id, OpCode::Query);
             answer.add_query(query.clone());
-            match zone.lock().unwrap().get(&query.name().to_string()) {
+            match zone.lock().get(&query.name().to_string()) {
                 Some(Ok(records)) => {
                     for data in records {
                         let name = query.name().clone();
@@ -69,7 +69,7 @@ async fn failed_lookup_keeps_previous_targets() {
     let address = |last| RData::A(A(Ipv4Addr::new(10, 0, 0, last)));
     let zone: Zone = Arc::default();
     let set = |name: &str, answer| {
-        zone.lock().unwrap().insert(name.to_owned(), answer);
+        zone.lock().insert(name.to_owned(), answer);
     };
     set("a.test.", Ok(vec![address(1), address(2)]));
     set("b.test.", Ok(vec![address(3)]));
@@ -107,7 +107,7 @@ async fn failed_lookup_keeps_previous_targets() {
     assert_eq!(found(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.4:80"]);
     assert_eq!((meters.failures.get(), meters.lookups.get()), (1, 6));
     // A name that no longer exists has no targets.
-    zone.lock().unwrap().remove("a.test.");
+    zone.lock().remove("a.test.");
     component
         .search
         .refresh_with(&resolver, &component.finder)
@@ -136,14 +136,14 @@ async fn search_list_failure_is_not_treated_as_nxdomain() {
         (None, None, Some(Vec::new())),
     ] {
         {
-            let mut zone = zone.lock().unwrap();
+            let mut zone = zone.lock();
             zone.clear();
             let answers = [("web.test.", completed), ("web.", whole)];
             let answers = answers.into_iter();
             zone.extend(answers.filter_map(|(name, answer)| Some((name.to_owned(), answer?))));
         }
         let found = resolver.records("web", RecordType::A).await;
-        assert_eq!(found.ok(), expected, "{:?}", zone.lock().unwrap());
+        assert_eq!(found.ok(), expected, "{:?}", zone.lock());
     }
 }
 

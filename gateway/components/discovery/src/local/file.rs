@@ -10,11 +10,12 @@
 use std::{
     io::Read,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use engine::graph::{self, ComponentContext, ComponentError, Health};
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
@@ -107,11 +108,7 @@ impl graph::Component for Component {
     }
 
     fn exports(&self) -> Exports {
-        let content = self
-            .content
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let content = self.content.lock().clone();
         let is_secret = self.arguments.is_secret;
         let secret = if is_secret {
             OptionalSecret::secret
@@ -165,7 +162,7 @@ impl Component {
 
     /// Stores the contents and returns whether they changed.
     fn replace(&self, text: String) -> bool {
-        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.lock();
         let changed = *content != text;
         *content = text;
         changed

@@ -6,15 +6,13 @@
 //! }
 //! ```
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use support::{ArgumentError, files::LabeledPattern};
 use tokio_util::sync::CancellationToken;
 
@@ -88,7 +86,7 @@ impl graph::Component for Component {
     }
 
     fn exports(&self) -> Exports {
-        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let targets = self.targets.lock();
         Exports {
             targets: targets.clone(),
         }
@@ -105,7 +103,7 @@ impl graph::Component for Component {
             let work = tokio::task::spawn_blocking(move || LabeledPattern::find(&patterns, age));
             let found = work.await.map_err(|error| error.to_string())?;
             let changed = {
-                let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut targets = self.targets.lock();
                 let changed = *targets != found;
                 *targets = found;
                 changed

@@ -1,13 +1,11 @@
 //! The component that syncs rules to a ruler. Only one node of a cluster runs the sync.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use http::HeaderValue;
 use k8s_openapi::api::core::v1::Namespace;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::{blocks::http_client::HttpClient, component_metrics::counter, sharding::LocalShard};
 use syntax::{Object, Value};
@@ -120,8 +118,7 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let last = self.last.lock();
-        describe_rules(&last.unwrap_or_else(PoisonError::into_inner))
+        describe_rules(&self.last.lock())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
@@ -245,8 +242,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
     }
 
     fn report(&self, desired: DesiredState, problem: Option<String>) {
-        let last = self.last.lock();
-        let mut last = last.unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         for (resource, why) in &desired.problems {
             if last.problems.get(resource) != Some(why) {
                 tracing::warn!(component = %self.ctx.id(), "PrometheusRule {resource}: {why}");

@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use engine::batch::{Refusal, RefusalKind};
+use parking_lot::Mutex;
 use support::ArgumentError;
 use tokio::time::{Instant, sleep};
 
@@ -133,7 +134,7 @@ struct DroppingLimit {
 
 impl DroppingLimit {
     fn allows(&self, value: &str) -> bool {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if buckets.len() >= self.labels_max && !buckets.contains_key(value) {
             for (value, _) in buckets.drain() {
                 if let Some((_, dropped)) = &self.label {
@@ -187,7 +188,7 @@ pub(super) struct BlockingLimit {
 
 impl BlockingLimit {
     fn with<T>(&self, action: impl FnOnce(&mut TokenBucket) -> T) -> T {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         self.rate.fill(&mut bucket);
         action(&mut bucket)
     }

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -11,6 +11,7 @@ use engine::{
     batch::{Labels, Tenant},
     graph::ComponentContext,
 };
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -296,7 +297,7 @@ impl CustomMetrics {
     pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
         let custom: Arc<Self> = ctx.reload_state();
         custom.is_shown.get_or_init(|| {
-            ctx.limit_state(&mut custom.lock().charge, &Tenant::default());
+            ctx.limit_state(&mut custom.metrics.lock().charge, &Tenant::default());
             ctx.services()
                 .metrics()
                 .collect(Box::new(CustomMetricsCollector {
@@ -308,7 +309,7 @@ impl CustomMetrics {
     }
 
     fn declare(&self, name: &str, description: &str, kind: MetricKind, idle: Duration) {
-        let mut metrics = self.lock();
+        let mut metrics = self.metrics.lock();
         let stays = metrics
             .by_name
             .get(name)
@@ -331,13 +332,9 @@ impl CustomMetrics {
     /// Removes all metrics except `names`. Called on start rather than on build, because the new
     /// configuration may still be rejected.
     pub(super) fn keep(&self, names: &BTreeSet<String>) {
-        let mut metrics = self.lock();
+        let mut metrics = self.metrics.lock();
         metrics.by_name.retain(|name, _| names.contains(name));
         metrics.recount();
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, MetricTable> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn change(
@@ -352,7 +349,7 @@ impl CustomMetrics {
         let labels: Labels = labels
             .map(|(name, value)| (sanitize(name), value))
             .collect();
-        let mut metrics = self.lock();
+        let mut metrics = self.metrics.lock();
         let MetricTable {
             by_name,
             series,
@@ -401,7 +398,7 @@ impl Collector for CustomMetricsCollector {
         let Some(metrics) = self.metrics.upgrade() else {
             return Ok(());
         };
-        let mut metrics = metrics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut metrics = metrics.lock();
         let now = Instant::now();
         for (name, metric) in &mut metrics.by_name {
             let idle = metric.idle;

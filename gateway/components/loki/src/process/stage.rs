@@ -3,13 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use engine::{
     batch::{CommitEffects, WorkingMemory},
     graph::{ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -252,7 +253,7 @@ fn intern_reason(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     // The ledger uses slashes as separators in its keys.
     let name = name.replace('/', "_");
-    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut names = NAMES.lock();
     if let Some(known) = names.get(name.as_str()) {
         return known;
     }

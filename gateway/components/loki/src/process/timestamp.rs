@@ -1,14 +1,11 @@
 //! `stage.timestamp`: sets an entry's timestamp from an extracted value.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use engine::batch::Labels;
 use engine::graph::ComponentError;
 use jiff::{Timestamp, tz::TimeZone};
+use parking_lot::Mutex;
 use support::{
     ArgumentError, clock,
     time::{TimeLayout, named},
@@ -225,7 +222,7 @@ impl super::stage::PipelineStage for TimestampParser {
     fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let now = clock::timestamp();
         let parsed: Vec<_> = lines.iter().map(|line| self.parse(line, now)).collect();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.places.len() > STREAMS_MAX {
             *seen = LastTimestamps::default();
         }

@@ -21,11 +21,7 @@
 //! }
 //! ```
 
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -48,6 +44,7 @@ use http::{
 };
 use http_body_util::Full;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use protos::lenient;
 use serde::Deserialize;
 use support::{
@@ -302,7 +299,7 @@ impl FirehoseService {
             times.catch_up()
         }
         let common = common_labels(headers);
-        let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labeler = self.labeler.lock();
         let (mut lines, mut undecoded) = (Vec::new(), 0);
         for record in request.records.iter().flatten() {
             let Some(Ok(data)) = record.data.as_ref().map(|data| STANDARD.decode(&*data.0)) else {

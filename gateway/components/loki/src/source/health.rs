@@ -1,11 +1,9 @@
 //! Aggregates the errors of a component that reads many sources into its health.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use engine::graph::{ComponentContext, Health};
+use parking_lot::Mutex;
 
 /// Maximum number of errors in the health message. The rest are counted.
 const NAMED_MAX: usize = 3;
@@ -29,7 +27,7 @@ impl HealthErrors {
 
     /// Records a source's error. Returns true if it is new and should be logged.
     pub(super) fn add(&self, place: &str, why: &str) -> bool {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.get(place).is_some_and(|known| known == why) {
             return false;
         }
@@ -40,7 +38,7 @@ impl HealthErrors {
 
     /// Clears a source's error.
     pub(super) fn remove(&self, place: &str) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.remove(place).is_some() {
             self.report(&known);
         }
@@ -48,7 +46,7 @@ impl HealthErrors {
 
     /// Whether a source has an error.
     pub(super) fn has(&self, place: &str) -> bool {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known.contains_key(place)
     }
 

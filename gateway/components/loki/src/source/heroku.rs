@@ -22,7 +22,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -39,6 +39,7 @@ use engine::{
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
 use support::{
@@ -216,7 +217,7 @@ impl DrainService {
         share: &mut RequestReservation,
     ) -> Result<(LokiPayload, u64), Refusal> {
         let parameters = parameters(query);
-        let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labeler = self.labeler.lock();
         let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
         times.catch_up();
         let (mut malformed, mut first_error) = (0, None);

@@ -21,7 +21,7 @@ mod watch;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -32,6 +32,7 @@ use engine::{
 use kube::Client;
 use kubernetes::ServerArguments;
 use line::LineFormat;
+use parking_lot::{Mutex, MutexGuard};
 use support::{ArgumentError, scrape::status::moment, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
@@ -125,7 +126,7 @@ struct EventSource {
 
 impl EventSource {
     fn times(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 }
 
@@ -166,7 +167,7 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let times = self.times.lock();
         let shown = times.iter().map(|(namespace, time)| {
             let time = (*time > 0).then(|| UNIX_EPOCH + Duration::from_nanos(*time));
             let mut shown = Object::default();

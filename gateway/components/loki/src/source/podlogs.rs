@@ -18,10 +18,7 @@
 mod find;
 mod resource;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::graph::{self, ComponentContext, ComponentError};
 use find::{ClusterSnapshot, ReconcileReport};
@@ -32,6 +29,7 @@ use kubernetes::{
     pod::CachedPod,
     watch::{self, WatchEventCounters, WatchFactory, WatchStatus, WatchedObjects},
 };
+use parking_lot::Mutex;
 use resource::PodLogs;
 use support::sharding::ClusteringBlock;
 use syntax::Object;
@@ -163,7 +161,7 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = self.found.lock();
         let (containers, reports) = &*found;
         let resources = reports
             .iter()
@@ -255,7 +253,7 @@ impl Component {
             report(health, board.problem().or_else(|| errors.next_back()));
             let containers = named(containers);
             readers.set(targets(&containers)).await;
-            *self.found.lock().unwrap_or_else(PoisonError::into_inner) = (containers, reports);
+            *self.found.lock() = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;
                 board.changed().await;

@@ -10,7 +10,7 @@ mod checkpoints;
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -19,6 +19,7 @@ use engine::{
     cluster::{HandlerGuard, LoadMeter, RingKey},
     graph::{ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use protos::Signal;
 use support::sharding::{
     ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
@@ -124,7 +125,7 @@ impl<S: ReaderFactory<N>, const N: usize> Default for ReaderState<S, N> {
 impl<S: ReaderFactory<N>, const N: usize> ReaderState<S, N> {
     /// Discards the readers' reusable state after a configuration change that invalidates it.
     pub(super) fn clear_reusable_state(&self) {
-        lock(&self.reusable).clear();
+        self.reusable.lock().clear();
     }
 }
 
@@ -209,8 +210,14 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         });
         self.targets = targets.collect();
         let targets = &self.targets;
-        lock(&self.kept.seen).retain(|number, _| targets.contains_key(number));
-        lock(&self.kept.reusable).retain(|number, _| targets.contains_key(number));
+        self.kept
+            .seen
+            .lock()
+            .retain(|number, _| targets.contains_key(number));
+        self.kept
+            .reusable
+            .lock()
+            .retain(|number, _| targets.contains_key(number));
         let is_there = |number| targets.contains_key(&number);
         self.kept.checkpoints.retain(is_there);
         self.positions.retain_latest(REMOVED_MAX, is_there);
@@ -236,7 +243,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         loop {
             tokio::select! {
                 () = self.share.changed() => {
-                    *lock(&self.kept.since) = Instant::now();
+                    *self.kept.since.lock() = Instant::now();
                     self.settle().await;
                 }
                 Some(ended) = self.tasks.join_next() => match ended {
@@ -303,14 +310,17 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             if self.mine.contains(&number) {
                 self.start(number);
             } else if self.share.is_active_elsewhere(self.targets[&number].0) {
-                lock(&self.kept.seen).insert(number, TargetOwnership::Others);
+                self.kept
+                    .seen
+                    .lock()
+                    .insert(number, TargetOwnership::Others);
             }
         }
     }
 
     fn start(&mut self, number: u64) {
         let (key, target) = self.targets[&number].clone();
-        let seen = lock(&self.kept.seen).get(&number).copied();
+        let seen = self.kept.seen.lock().get(&number).copied();
         let position = match self.positions.of(number) {
             Ok(position) => position,
             Err(error) => {
@@ -319,7 +329,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 return;
             }
         };
-        let rest = lock(&self.kept.reusable).remove(&number);
+        let rest = self.kept.reusable.lock().remove(&number);
         let load = self.share.workload().load_meter(key);
         let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
@@ -332,7 +342,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             number,
             position,
             handoffs: self.kept.handoffs.clone(),
-            since: *lock(&self.kept.since),
+            since: *self.kept.since.lock(),
             checkpoint: self.kept.checkpoints.get(number),
             skips_history: self.source.skips_history(),
             was_read: seen == Some(TargetOwnership::Others),
@@ -345,7 +355,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 if let Some(handoff) = handoff {
                     handoff.take().await;
                 }
-                lock(&kept.seen).insert(number, TargetOwnership::Mine);
+                kept.seen.lock().insert(number, TargetOwnership::Mine);
                 reader.follow().await;
                 // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
@@ -366,13 +376,19 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             return;
         };
         if self.share.other(*key).is_none() {
-            lock(&self.kept.reusable).extend(rest.map(|rest| (number, rest)));
+            self.kept
+                .reusable
+                .lock()
+                .extend(rest.map(|rest| (number, rest)));
             if self.mine.contains(&number) {
                 self.start(number);
             }
             return;
         }
-        lock(&self.kept.seen).insert(number, TargetOwnership::Others);
+        self.kept
+            .seen
+            .lock()
+            .insert(number, TargetOwnership::Others);
         let Ok(position) = self.positions.of(number) else {
             return;
         };
@@ -475,8 +491,4 @@ fn adopt<const N: usize>(position: &TargetPosition<N>, received: Option<Handoff>
     if numbers[0] > position.get().map_or(0, |numbers| numbers[0]) {
         position.set(numbers);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,13 @@
 //! Gives each write an ID that its retries share, so that a store can discard duplicates.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::UNIX_EPOCH,
 };
 
 use engine::{delivery::ExportRequest, graph::ComponentContext};
 use indexmap::IndexSet;
+use parking_lot::Mutex;
 use syntax::stdlib::{Environment, System};
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -17,12 +18,6 @@ const RECENT_IDS_MAX: usize = 8192;
 /// The IDs of the writes that are in flight or were stored recently.
 #[derive(Default)]
 struct RecentIds(Mutex<IndexSet<Uuid>>);
-
-impl RecentIds {
-    fn lock(&self) -> MutexGuard<'_, IndexSet<Uuid>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Derives the IDs of one exporter's writes.
 pub(crate) struct WriteIds {
@@ -52,7 +47,7 @@ impl WriteIds {
         let since_epoch = request.accepted_at.duration_since(UNIX_EPOCH);
         let milliseconds = since_epoch.unwrap_or_default().as_millis() as u64;
 
-        let mut recent = self.recent.lock();
+        let mut recent = self.recent.0.lock();
         if recent.len() >= RECENT_IDS_MAX {
             recent.drain(..RECENT_IDS_MAX / 2);
         }
@@ -102,7 +97,7 @@ impl WriteClaim<'_> {
 impl Drop for WriteClaim<'_> {
     fn drop(&mut self) {
         if let Some(recent) = self.release_to {
-            recent.lock().shift_remove(&self.id);
+            recent.0.lock().shift_remove(&self.id);
         }
     }
 }

@@ -1,10 +1,7 @@
 //! Queues spans for a stateful component in their received compression, so that the WAL stores one
 //! small copy for all components and destinations.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use engine::{
@@ -12,6 +9,7 @@ use engine::{
     delivery::{InputBacklog, batch_of},
     graph::{ComponentContext, ComponentError},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 /// Limits of the cache. It only has to hold the requests that arrive during one fsync.
 const CACHED_REQUESTS_MAX: usize = 64;
@@ -45,8 +43,7 @@ impl SpanBacklog {
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentRequests> {
-        // A panic cannot leave the cache inconsistent.
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 }
 

@@ -2,10 +2,7 @@
 //!
 //! They travel as OTLP, and join the component's input in the WAL of the new owner.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, Refusal, Signal},
@@ -15,6 +12,7 @@ use engine::{
 };
 use futures::future::{BoxFuture, join, join_all};
 use otelcol_shared::sharding::ShardingKeys;
+use parking_lot::Mutex;
 use support::sharding::ShardFormat;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -69,7 +67,7 @@ impl SpanTransfer {
     pub(crate) fn subscribe(transfer: Option<&Self>) -> mpsc::Receiver<ExportRequest> {
         let (sender, receiver) = mpsc::channel(1);
         if let Some(transfer) = transfer {
-            let mut workers = lock(&transfer.workers);
+            let mut workers = transfer.workers.lock();
             workers.retain(|worker| !worker.is_closed());
             workers.push(sender);
         }
@@ -101,7 +99,7 @@ impl SpanTransfer {
 
     /// Whether any spans of a trace may still be on another node.
     pub(crate) fn is_rebalancing(&self) -> bool {
-        !self.is_settled() || Instant::now() < *lock(&self.rebalancing_until)
+        !self.is_settled() || Instant::now() < *self.rebalancing_until.lock()
     }
 
     async fn repeat_exports(&self, failovers: impl Fn() -> u64) {
@@ -111,7 +109,7 @@ impl SpanTransfer {
             let current = Some((owners.borrow().fingerprint(), failovers()));
             if known != current {
                 known = current;
-                *lock(&self.rebalancing_until) = Instant::now() + REBALANCE_WINDOW;
+                *self.rebalancing_until.lock() = Instant::now() + REBALANCE_WINDOW;
             }
 
             if self.is_rebalancing() {
@@ -131,7 +129,7 @@ impl KeyedState for SpanTransfer {
             worker.try_send(ExportRequest { export, _finished }).ok()?;
             Some(finished)
         };
-        let finished = join_all(lock(&self.workers).iter().filter_map(request_export));
+        let finished = join_all(self.workers.lock().iter().filter_map(request_export));
 
         Box::pin(async move {
             let _ = timeout(WORKER_TIMEOUT, finished).await;
@@ -153,8 +151,4 @@ impl KeyedState for SpanTransfer {
             self.intake.submit(&*self.backlog, batch).await.map(drop)
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -22,17 +22,14 @@
 //! }
 //! ```
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
     relabel::{RelabelRules, RelabelScratch},
 };
+use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 use support::{
@@ -206,7 +203,7 @@ impl SeriesRelabeler {
         if self.rules.is_empty() {
             return series.clone();
         }
-        let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.state.lock();
         let counters = &self.counters;
         counters.expired.inc_by(state.cache.rotate(Instant::now()));
         let edited = edit(series.body(), |labels| {

@@ -3,12 +3,10 @@
 //! A tailer's position is keyed by its path, regardless of labels. Files that were rotated away get
 //! their own position, so that they are recognized under a new name.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Mutex,
-};
+use std::collections::{HashMap, HashSet};
 
 use engine::{batch::Labels, boxed};
+use parking_lot::Mutex;
 use tail::ReadPosition;
 use xxhash_rust::xxh64::xxh64;
 
@@ -104,10 +102,7 @@ impl FilePositions {
             && let Some(numbers) = self.before.get(&old)
         {
             position.set(*numbers);
-            let taken_over = self.taken_over.lock();
-            taken_over
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .insert(old);
+            self.taken_over.lock().insert(old);
         }
         Ok(position)
     }
@@ -132,9 +127,7 @@ impl FilePositions {
     pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>) {
         let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();
         there.extend([FIRST_RUN, LAST_SEARCH]);
-        let taken_over = self.taken_over.lock();
-        let taken_over =
-            std::mem::take(&mut *taken_over.unwrap_or_else(std::sync::PoisonError::into_inner));
+        let taken_over = std::mem::take(&mut *self.taken_over.lock());
         if !taken_over.is_empty() {
             self.positions.retain(|key, _| !taken_over.contains(&key));
         }

@@ -1,10 +1,6 @@
 //! Translates TLS settings for the Kafka client, which uses OpenSSL instead of rustls.
 
-use std::{
-    fs::File,
-    io::Write,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fs::File, io::Write, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use engine::net::{
@@ -17,6 +13,7 @@ use kafka::{
     tls::{TlsOptions, TlsProvider, TrustAnchorFile},
     tunnel::{BrokerDialer, BrokerStream, BrokerTunnel},
 };
+use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 
@@ -102,7 +99,7 @@ impl TlsProvider for KafkaTls {
 
     fn current(&self) -> Result<Arc<TlsOptions>, BoxError> {
         let config = self.tls.config()?;
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         match &*cached {
             Some((source, options)) if Arc::ptr_eq(source, &config) => Ok(options.clone()),
             _ => Ok(cached.insert((config, Arc::new(self.load()?))).1.clone()),

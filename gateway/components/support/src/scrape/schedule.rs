@@ -3,7 +3,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -11,6 +11,7 @@ use engine::{
     cluster::{LoadMeter, OwnershipLease, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, ComponentError, Health, catch_panic},
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
@@ -113,7 +114,7 @@ impl<M> Default for ScrapePool<M> {
 
 impl<M> ScrapePool<M> {
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<u64, M>) -> T) -> T {
-        let mut memories = self.memories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memories = self.memories.lock();
         action(&mut memories)
     }
 }

@@ -2,11 +2,12 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use engine::graph::TargetsDown;
+use parking_lot::Mutex;
 use syntax::{Object, Value, format_duration};
 
 use super::target::ResolvedTarget;
@@ -47,30 +48,30 @@ impl TargetStatuses {
 
     /// The targets.
     pub fn targets(&self) -> Arc<[ResolvedTarget]> {
-        self.lock().targets.clone()
+        self.0.lock().targets.clone()
     }
 
     /// Replaces the targets.
     pub(super) fn set(&self, targets: Arc<[ResolvedTarget]>) {
         let hashes: HashSet<u64> = targets.iter().map(ResolvedTarget::hash).collect();
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         known.targets = targets;
         known.last.retain(|hash, _| hashes.contains(hash));
     }
 
     /// Sets the targets that other nodes own, by hash.
     pub(super) fn set_elsewhere(&self, elsewhere: HashMap<u64, String>) {
-        self.lock().elsewhere = elsewhere;
+        self.0.lock().elsewhere = elsewhere;
     }
 
     /// Records a scrape result.
     pub(super) fn record(&self, hash: u64, last: LastScrape) {
-        self.lock().last.insert(hash, last);
+        self.0.lock().last.insert(hash, last);
     }
 
     /// Summarizes this node's targets whose last scrape failed, if any.
     pub fn down(&self) -> Option<TargetsDown> {
-        let known = self.lock();
+        let known = self.0.lock();
         let is_here = |target: &&ResolvedTarget| !known.elsewhere.contains_key(&target.hash());
         let here = known.targets.iter().filter(is_here);
         let mut down = here.clone().filter_map(|target| {
@@ -87,7 +88,7 @@ impl TargetStatuses {
 
     /// Returns a `target` block for each target.
     pub fn debug_info(&self, job: &str) -> Vec<(&'static str, Object)> {
-        let known = self.lock();
+        let known = self.0.lock();
         let shown = known.targets.iter();
         let shown = shown.map(|target| {
             let job = target.job.as_deref().unwrap_or(job);
@@ -102,10 +103,6 @@ impl TargetStatuses {
             }
         });
         shown.map(|target| ("target", target)).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StatusTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

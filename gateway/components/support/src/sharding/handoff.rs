@@ -1,17 +1,14 @@
 //! Holds state that other nodes have handed off, such as a target's series or a log's read
 //! position, until this node starts working on the item.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{
     batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
     cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
 };
+use parking_lot::Mutex;
 use protos::Signal;
 use tokio::{
     sync::Notify,
@@ -57,7 +54,7 @@ pub struct Handoff {
 impl Handoffs {
     /// Removes and returns the handoff for an item.
     pub fn take(&self, item: u64) -> Option<Handoff> {
-        self.lock().remove(&item)
+        self.waiting.lock().remove(&item)
     }
 
     /// Like [`Handoffs::take`], but waits for the handoff until `deadline`.
@@ -85,16 +82,12 @@ impl Handoffs {
             text: body,
             _reservation: reservation,
         };
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         waiting.retain(|_, handoff| handoff.since.elapsed() < RETENTION);
         waiting.insert(item, handoff);
         drop(waiting);
         self.arrived.notify_waiters();
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Handoff>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +126,7 @@ mod tests {
         // The unclaimed handoff is evicted when the next one arrives.
         tokio::time::advance(RETENTION).await;
         send(9).await;
-        assert_eq!(handoffs.lock().len(), 1);
+        assert_eq!(handoffs.waiting.lock().len(), 1);
         let short = handoffs.keep(Bytes::from_static(b"short"), None);
         short.unwrap_err();
     }

@@ -4,12 +4,13 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use ring::RingKey;
 use tokio::{
     sync::watch,
@@ -17,8 +18,8 @@ use tokio::{
 };
 
 use super::{
-    ComponentTransfer, KeyedState, RETRY_INTERVAL, StateChunk, is_in_ring, lock,
-    message::is_unsupported, other_owner_of,
+    ComponentTransfer, KeyedState, RETRY_INTERVAL, StateChunk, is_in_ring, message::is_unsupported,
+    other_owner_of,
 };
 use crate::cluster::{OwnershipSnapshot, PeerError};
 
@@ -71,7 +72,7 @@ impl StateExport {
             if !Arc::ptr_eq(&self.owners, &transfer.current_owners()) {
                 return Err(TransferError::RingChanged);
             }
-            if let Some(error) = lock(&self.failed_members).get(member) {
+            if let Some(error) = self.failed_members.lock().get(member) {
                 return Err(*error);
             }
 
@@ -92,7 +93,7 @@ impl StateExport {
     }
 
     fn record_failure(&self, member: &str, error: TransferError, cause: &PeerError) {
-        let earlier = lock(&self.failed_members).insert(member.to_owned(), error);
+        let earlier = self.failed_members.lock().insert(member.to_owned(), error);
         if earlier.is_some() {
             return;
         }

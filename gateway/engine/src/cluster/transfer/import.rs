@@ -2,9 +2,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::{
     sync::{OnceCell, RwLock},
@@ -12,7 +13,7 @@ use tokio::{
 };
 
 use super::{
-    ComponentTransfer, KeyedState, StateChunk, lock,
+    ComponentTransfer, KeyedState, StateChunk,
     message::{EXPORTING, TransferMessage},
 };
 use crate::{
@@ -37,7 +38,7 @@ pub(super) struct ChunkImporter {
 
 impl ChunkImporter {
     pub(super) fn set_state(&self, state: &Arc<dyn KeyedState>) {
-        *lock(&self.state) = Some(Arc::downgrade(state));
+        *self.state.lock() = Some(Arc::downgrade(state));
     }
 
     /// Waits for the imports in progress, whose keys may have moved again.
@@ -46,7 +47,7 @@ impl ChunkImporter {
     }
 
     pub(super) fn last_import(&self) -> Option<Instant> {
-        *lock(&self.last_import)
+        *self.last_import.lock()
     }
 
     async fn import_once(
@@ -56,12 +57,12 @@ impl ChunkImporter {
     ) -> Result<(), Refusal> {
         let imported = self.track_chunk(chunk_id);
         imported.get_or_try_init(|| import).await?;
-        *lock(&self.last_import) = Some(Instant::now());
+        *self.last_import.lock() = Some(Instant::now());
         Ok(())
     }
 
     fn track_chunk(&self, chunk_id: u64) -> Arc<OnceCell<()>> {
-        let mut recent = lock(&self.recent_chunks);
+        let mut recent = self.recent_chunks.lock();
         if let Some((_, imported)) = recent.iter().find(|(id, _)| *id == chunk_id) {
             return imported.clone();
         }
@@ -80,7 +81,7 @@ impl ComponentTransfer {
             return Err(import_refusal("the recipient uses a different ring"));
         }
 
-        let state = lock(&self.importer.state).as_ref().and_then(Weak::upgrade);
+        let state = self.importer.state.lock().as_ref().and_then(Weak::upgrade);
         state.ok_or_else(not_running)?.import(chunk).await
     }
 }

@@ -2,12 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use ring::View;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -87,7 +87,7 @@ impl PeerReachability {
 
     /// A member that has restarted is not blamed for the silence of its previous process.
     fn follow_members(&self, view: &View) {
-        let mut links = self.lock();
+        let mut links = self.links.lock();
         links.retain(|name, (generation, _)| {
             view.member(name)
                 .is_some_and(|member| member.generation == *generation)
@@ -117,7 +117,7 @@ impl PeerReachability {
     }
 
     fn silent_members(&self, duration: Duration, needs_failed_ping: bool) -> Vec<String> {
-        let links = self.lock();
+        let links = self.links.lock();
         let silent = links.iter().filter(|(_, (_, state))| {
             state
                 .silent_since
@@ -128,12 +128,8 @@ impl PeerReachability {
     }
 
     fn update(&self, member: &str, change: impl FnOnce(&mut LinkState)) {
-        if let Some((_, state)) = self.lock().get_mut(member) {
+        if let Some((_, state)) = self.links.lock().get_mut(member) {
             change(state);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (u64, LinkState)>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

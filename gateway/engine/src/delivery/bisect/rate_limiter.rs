@@ -1,10 +1,8 @@
 //! Limits the rate of the requests that bisections send to a destination.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::Instant,
@@ -38,7 +36,7 @@ impl BisectionRateLimiter {
         // The semaphore is never closed.
         let permit = self.permits.acquire().await.ok();
         let turn = {
-            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut next = self.next.lock();
             let turn = Instant::now().max(*next);
             *next = turn + INTERVAL;
             turn

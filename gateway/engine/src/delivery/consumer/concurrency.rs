@@ -5,11 +5,9 @@
 //! sent, and then the window doubles in steps. The steps are longer after a long outage and have
 //! jitter, so that a recovering backend is not flooded.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
@@ -152,18 +150,18 @@ impl AdaptiveConcurrency {
             state: Mutex::new(state),
             gauge,
         };
-        limit.update_gauge(&mut limit.lock());
+        limit.update_gauge(&mut limit.state.lock());
         limit
     }
 
     /// The number of requests that may be in flight now.
     pub(crate) fn window(&self) -> usize {
-        self.lock().window()
+        self.state.lock().window()
     }
 
     /// Records the number of requests in flight.
     pub(crate) fn in_use(&self, requests: usize) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if requests >= state.window() {
             state.round.full = true;
         }
@@ -171,7 +169,7 @@ impl AdaptiveConcurrency {
 
     /// Records the latency of a request that the backend processed.
     pub(crate) fn answered(&self, latency: Duration) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.round.seconds += latency.as_secs_f64();
         state.round.responses += 1;
         if Instant::now() < state.round.ends {
@@ -197,7 +195,7 @@ impl AdaptiveConcurrency {
 
     /// Records a success, with the length of the outage that it ends, if any.
     pub(crate) fn succeeded(&self, outage: Option<Duration>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(ramp) = &mut state.ramp else {
             return;
         };
@@ -218,7 +216,7 @@ impl AdaptiveConcurrency {
     /// Records a failure. Only the first of an outage indicates overload (`is_load`) and lowers the
     /// limit.
     pub(crate) fn failed(&self, is_load: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if is_load {
             state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
         }
@@ -235,15 +233,11 @@ impl AdaptiveConcurrency {
         self.gauge.inc_by(window - state.shown);
         state.shown = window;
     }
-
-    fn lock(&self) -> MutexGuard<'_, ConcurrencyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for AdaptiveConcurrency {
     fn drop(&mut self) {
-        let shown = self.lock().shown;
+        let shown = self.state.lock().shown;
         self.gauge.dec_by(shown);
     }
 }

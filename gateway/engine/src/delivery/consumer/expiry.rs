@@ -7,10 +7,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::merged_request::MergedRequest;
@@ -47,7 +48,7 @@ impl ExpiredBacklog {
         progress: &mut RequestProgress,
         sub: &SubRequest,
     ) {
-        let mut proven_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proven_at = self.0.lock();
         if proven_at.is_none_or(|at| at.elapsed() >= EVIDENCE_LIFETIME) {
             *proven_at = progress.is_overtaken.then(Instant::now);
         } else if !progress.is_overtaken {

@@ -3,11 +3,9 @@
 //! Requests that time out waste the bandwidth they used, so a backlog sent too eagerly over a slow
 //! link never arrives. The window is sized from the measured throughput, and halves on a timeout.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The smallest window, and the size below which requests are not split for failing.
@@ -67,7 +65,7 @@ impl LinkWindow {
 
     /// The bytes that may be in flight. A single request may exceed it.
     pub(super) fn bytes(&self) -> u64 {
-        self.lock().bytes
+        self.state.lock().bytes
     }
 
     /// The size up to which records are merged, so that two requests can overlap.
@@ -78,12 +76,12 @@ impl LinkWindow {
     /// The size above which a single record is split. That costs recompression, so it is done only
     /// on a link that has timed out.
     pub(super) fn split_bytes(&self) -> Option<u64> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.has_timed_out.then_some(state.bytes)
     }
 
     pub(super) fn start(&self, bytes: u64) -> InFlightTransfer<'_> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.in_flight += bytes;
         InFlightTransfer {
             link: self,
@@ -91,10 +89,6 @@ impl LinkWindow {
             load: state.in_flight,
             start: Instant::now(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LinkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -110,7 +104,7 @@ impl InFlightTransfer<'_> {
         if timeout.is_infinite() {
             return;
         }
-        let mut state = self.link.lock();
+        let mut state = self.link.state.lock();
         // If even the smallest window is slow, the backend is slow and not the link.
         let is_minimal = state.bytes <= 2 * BYTES_MIN;
         if seconds < state.baseline || is_minimal {
@@ -129,7 +123,7 @@ impl InFlightTransfer<'_> {
     pub(super) fn failed(self) -> bool {
         let timed_out = self.elapsed().as_secs_f64() >= self.link.timeout * TIMEOUT_SHARE;
         if timed_out {
-            let mut state = self.link.lock();
+            let mut state = self.link.state.lock();
             state.bytes = state.bytes.min(self.load / 2).max(BYTES_MIN);
             state.has_timed_out = true;
         }
@@ -139,7 +133,7 @@ impl InFlightTransfer<'_> {
 
 impl Drop for InFlightTransfer<'_> {
     fn drop(&mut self) {
-        self.link.lock().in_flight -= self.bytes;
+        self.link.state.lock().in_flight -= self.bytes;
     }
 }
 
@@ -174,7 +168,7 @@ mod tests {
         saturate_link(&link, 1, 0.01, 1e9).await;
         assert!(link.bytes() > 20 << 20, "{link:?}");
         let link = LinkWindow::new(Some(TIMEOUT));
-        link.lock().baseline = 0.01;
+        link.state.lock().baseline = 0.01;
         saturate_link(&link, 40, 3.0, 1e9).await;
         assert!(link.bytes() > 20 << 20, "{link:?}");
     }

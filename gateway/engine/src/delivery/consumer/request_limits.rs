@@ -1,10 +1,8 @@
 //! The limits on a queue's requests: as configured, and as learned from the backend.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{expiry::ExpiredBacklog, link::BYTES_MIN, merged_request::MergedRequest};
@@ -43,6 +41,7 @@ impl RequestLimits {
     /// The maximum uncompressed size.
     pub(super) fn bytes_max(&self) -> Option<u64> {
         let learned = self
+            .learned
             .lock()
             .bytes
             .filter(|(_, since)| since.elapsed() < LEARNED_LIFETIME);
@@ -72,22 +71,19 @@ impl RequestLimits {
     }
 
     pub(super) fn sends_single_items(&self) -> bool {
-        self.lock()
+        self.learned
+            .lock()
             .single_items
             .is_some_and(|since| since.elapsed() < LEARNED_LIFETIME)
     }
 
     /// Limits the size after the backend found a request too large.
     pub(super) fn limit_bytes(&self, bytes: u64) {
-        self.lock().bytes = Some((bytes.max(BYTES_MIN), Instant::now()));
+        self.learned.lock().bytes = Some((bytes.max(BYTES_MIN), Instant::now()));
     }
 
     /// Sends each item on its own, so that a rejection leaves no doubt about the others.
     pub(super) fn limit_to_single_items(&self) {
-        self.lock().single_items = Some(Instant::now());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LearnedLimits> {
-        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
+        self.learned.lock().single_items = Some(Instant::now());
     }
 }

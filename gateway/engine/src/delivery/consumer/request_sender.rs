@@ -1,13 +1,10 @@
 //! Sends a request, whole or as sub-requests, until it is done or must wait.
 
-use std::{
-    num::NonZeroU64,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -115,7 +112,7 @@ impl AttemptOptions {
 
 impl RequestSender {
     pub(super) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
-        self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.suspects.lock()
     }
 
     /// Sends the sub-requests that are on the main path.

@@ -8,12 +8,13 @@ use std::{
     future::poll_fn,
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     task::Poll,
     time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     task::JoinSet,
@@ -21,7 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Owned, QUEUES_MAX, QueueSender, RESCAN_INTERVAL, lock};
+use super::{Owned, QUEUES_MAX, QueueSender, RESCAN_INTERVAL};
 use crate::{
     batch::{QueueKey, QueueLocation},
     delivery::{
@@ -73,7 +74,7 @@ pub(crate) struct OpenedQueues {
 
 impl OpenedQueues {
     pub(crate) fn push(&self, pair: Owned) {
-        lock(&self.pairs).push(pair);
+        self.pairs.lock().push(pair);
         self.notify.notify_one();
     }
 }
@@ -162,7 +163,7 @@ impl<'a> ConsumerSupervisor<'a> {
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
         let mut removable = Vec::new();
 
-        let mut all: Vec<Owned> = lock(&sender.queues).keys().cloned().collect();
+        let mut all: Vec<Owned> = sender.queues.lock().keys().cloned().collect();
         // A fixed order makes simulations repeatable.
         all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
@@ -170,7 +171,7 @@ impl<'a> ConsumerSupervisor<'a> {
         loop {
             tokio::select! {
                 () = sender.opened.notify.notified() => {
-                    let opened = std::mem::take(&mut *lock(&sender.opened.pairs));
+                    let opened = std::mem::take(&mut *sender.opened.pairs.lock());
                     self.start_consumers(opened);
                 }
                 Some(ended) = self.tasks.join_next() => {
@@ -210,7 +211,7 @@ impl<'a> ConsumerSupervisor<'a> {
     fn start_consumers(&mut self, pairs: Vec<Owned>) {
         let sender = self.sender;
         for owned in pairs {
-            let Some(pair) = lock(&sender.queues).get(&owned).cloned() else {
+            let Some(pair) = sender.queues.lock().get(&owned).cloned() else {
                 continue;
             };
             let running = self
@@ -410,7 +411,7 @@ impl<'a> ConsumerSupervisor<'a> {
             }
 
             // If data arrived in the meantime, the queue is still there and is opened again.
-            lock(&self.sender.queues).remove(owned);
+            self.sender.queues.lock().remove(owned);
             has_leftovers |= pair
                 .queues()
                 .iter()

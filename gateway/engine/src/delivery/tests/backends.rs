@@ -342,7 +342,7 @@ impl Destination for RuleBackend {
             let numbers = model.kind.numbers(&plain);
             let items: Vec<TestItem> = numbers.iter().map(|number| all[number]).collect();
             assert_eq!(items.len() as u64, request.items);
-            let mut state = model.state.lock().unwrap();
+            let mut state = model.state.lock();
             state.requests += 1;
             let mut happens =
                 || model.failure_period > 0 && state.random.random_ratio(1, model.failure_period);
@@ -463,7 +463,7 @@ impl RuleBackend {
 
     /// Whether all valid items are stored.
     fn has_all(&self) -> bool {
-        self.0.state.lock().unwrap().stored.len() >= self.2
+        self.0.state.lock().stored.len() >= self.2
     }
 }
 
@@ -589,7 +589,7 @@ async fn run_scenario(
     let all = backend.1.clone();
     gateway.end().await;
 
-    let state = backend.0.state.lock().unwrap();
+    let state = backend.0.state.lock();
     let requests_max = 40 + 12 * all.len();
     assert!(
         state.requests <= requests_max,
@@ -687,7 +687,7 @@ fn stored_lines_are_not_resent_when_loki_names_the_rejected_one() {
         until("the queue is empty", || gateway.stats().items == 0).await;
 
         assert_eq!(gateway.stats().delivered, 9);
-        assert_eq!(backend.0.state.lock().unwrap().requests, 1);
+        assert_eq!(backend.0.state.lock().requests, 1);
         gateway.end().await;
     });
 }
@@ -749,7 +749,7 @@ fn backlog_outside_the_window_is_searched_only_once() {
             until("the queue is empty", || gateway.stats().items == 0).await;
         }
 
-        let sent = backend.0.state.lock().unwrap().requests;
+        let sent = backend.0.state.lock().requests;
         assert!(sent < 250, "{sent}");
         gateway.end().await;
     });
@@ -915,7 +915,7 @@ fn tenant_above_its_series_limit_does_not_lag() {
         let stats = gateway.stats();
         gateway.end().await;
 
-        let state = backend.0.state.lock().unwrap();
+        let state = backend.0.state.lock();
         let lag = |(number, arrived): (&u32, &Instant)| {
             *arrived - ingested_at[(*number / SERIES) as usize]
         };

@@ -36,7 +36,6 @@ impl Destination for DistantBackend {
                     });
             self.0
                 .lock()
-                .unwrap()
                 .push(points.map(|point| point.time_unix_nano).collect());
             DeliveryVerdict::Delivered
         })
@@ -108,7 +107,7 @@ fn backlog_of_compressed_samples_is_merged_in_order() {
         }
         rig.end().await;
 
-        let requests = backend.0.lock().unwrap();
+        let requests = backend.0.lock();
         assert_eq!(requests.concat(), times);
         assert!(requests.len() <= 5, "{} requests", requests.len());
     });

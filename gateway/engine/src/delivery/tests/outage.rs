@@ -402,13 +402,13 @@ async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     all.sort_unstable();
     all.dedup();
     assert_eq!(all, (0..RECORDS).collect::<Vec<_>>(), "nothing is lost");
-    for request in heir.requests.lock().unwrap().iter() {
+    for request in heir.requests.lock().iter() {
         let number = request_numbers(request)[0];
         let was_sent = attempts.iter().any(|(_, sent)| sent.contains(&number));
         assert!(request.again || !was_sent, "{number}");
     }
     let fresh = |request: &&ExportRequest| !request.again;
-    let fresh = heir.requests.lock().unwrap().iter().filter(fresh).count();
+    let fresh = heir.requests.lock().iter().filter(fresh).count();
     assert!(fresh >= 10, "{fresh} were not sent before");
     after.end().await;
     rig.stop.cancel();

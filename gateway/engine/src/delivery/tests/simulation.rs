@@ -20,11 +20,12 @@ use std::{
     num::NonZeroUsize,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex},
+    sync::Arc,
     thread,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
@@ -188,7 +189,7 @@ impl Simulation {
         let is_poison = |_| self.random.random_bool(poison);
         let ids = gateway.submit(tenant, 0..series, is_poison).await;
         self.record(format!("tenant {tenant} submits: {ids:?}"));
-        let history = gateway.history.lock().unwrap();
+        let history = gateway.history.lock();
         for index in idle {
             let is_missed = |id| {
                 history
@@ -354,7 +355,7 @@ fn seed_replays_the_same_history() {
 fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
     let seeds = Mutex::new(configured_seeds(default));
     let failures = Mutex::new(Vec::new());
-    let next_seed = || seeds.lock().unwrap().next();
+    let next_seed = || seeds.lock().next();
     let work = || {
         while let Some(seed) = next_seed() {
             let run = AssertUnwindSafe(|| clock::run(simulate(seed)));
@@ -362,7 +363,7 @@ fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or(panic.downcast_ref::<&str>().copied());
                 let failure = format!("seed {seed} failed: {}", text.unwrap_or_default());
-                failures.lock().unwrap().push(failure);
+                failures.lock().push(failure);
             }
         }
     };
@@ -373,7 +374,7 @@ fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
             scope.spawn(work);
         }
     });
-    let failures = failures.into_inner().unwrap();
+    let failures = failures.into_inner();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

@@ -1,13 +1,9 @@
 //! Starts the requests of all queues of a destination by priority, within the link's window and the
 //! bandwidth limit. Requests wait here because they cannot be reordered in a socket's buffer.
 
-use std::{
-    collections::BTreeMap,
-    num::NonZeroU64,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},
@@ -91,7 +87,7 @@ impl LinkScheduler {
 
     /// The estimate, with a window of at most one second of the bandwidth limit.
     pub(super) fn estimate(&self) -> LinkEstimate {
-        let mut estimate = self.lock().estimate;
+        let mut estimate = self.state.lock().estimate;
         if let Some(limit) = self.bytes_per_second {
             estimate.window = estimate.window.min(limit.get() as f64);
             estimate.capacity = estimate.capacity.min(limit.get() as f64);
@@ -103,7 +99,7 @@ impl LinkScheduler {
     pub(super) async fn wait_for_turn(&self, rank: usize, bytes: u64) -> LinkTurn<'_> {
         let waiter = Arc::new(Notify::new());
         let guard = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.arrivals += 1;
             let ticket = (rank, state.arrivals);
             state.waiting.insert(ticket, waiter.clone());
@@ -111,7 +107,7 @@ impl LinkScheduler {
         };
         loop {
             let paced_until = {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 let is_next = state
                     .next_waiter()
                     .is_some_and(|(ticket, _)| *ticket == guard.1);
@@ -133,7 +129,7 @@ impl LinkScheduler {
 
     /// Starts a request without waiting.
     pub(super) fn start(&self, bytes: u64) -> LinkTurn<'_> {
-        self.start_locked(&mut self.lock(), bytes)
+        self.start_locked(&mut self.state.lock(), bytes)
     }
 
     fn start_locked(&self, state: &mut SchedulerState, bytes: u64) -> LinkTurn<'_> {
@@ -155,16 +151,12 @@ impl LinkScheduler {
             start: now,
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, SchedulerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl LinkTurn<'_> {
     /// When the request started, or when one that was ahead of it on the link last completed.
     pub(super) fn last_progress(&self) -> Instant {
-        let state = self.scheduler.lock();
+        let state = self.scheduler.state.lock();
         state
             .in_flight
             .get(&self.number)
@@ -174,7 +166,7 @@ impl LinkTurn<'_> {
 
     /// Records that the receiver processed the request.
     pub(super) fn completed(self, plain_bytes: u64) {
-        let mut state = self.scheduler.lock();
+        let mut state = self.scheduler.state.lock();
         let now = Instant::now();
         state.delivered_bytes += self.bytes;
         let delivered = state.delivered_bytes - self.delivered_before;
@@ -188,13 +180,13 @@ impl LinkTurn<'_> {
     }
 
     pub(super) fn timed_out(self) {
-        self.scheduler.lock().estimate.record_timeout();
+        self.scheduler.state.lock().estimate.record_timeout();
     }
 }
 
 impl Drop for LinkTurn<'_> {
     fn drop(&mut self) {
-        let mut state = self.scheduler.lock();
+        let mut state = self.scheduler.state.lock();
         state.in_flight.remove(&self.number);
         state.in_flight_bytes -= self.bytes;
         state.wake_next();
@@ -203,7 +195,7 @@ impl Drop for LinkTurn<'_> {
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.waiting.remove(&self.1);
         state.wake_next();
     }

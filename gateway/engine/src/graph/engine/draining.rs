@@ -2,12 +2,9 @@
 //! queue is delivered. Its data has been acknowledged, so renaming an exporter or removing a
 //! processor must not strand it.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -84,10 +81,6 @@ pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(Strin
 /// A removed component, or `None` once it has stopped.
 type NodeSlot = Arc<Mutex<Option<GraphNode>>>;
 
-fn lock(slot: &NodeSlot) -> MutexGuard<'_, Option<GraphNode>> {
-    slot.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The removed components that are still draining.
 #[derive(Debug, Default)]
 pub(super) struct DrainingComponents {
@@ -108,7 +101,7 @@ impl DrainingComponents {
         tasks: &TaskTracker,
         stop_deadline: Duration,
     ) {
-        self.slots.retain(|_, slot| lock(slot).is_some());
+        self.slots.retain(|_, slot| slot.lock().is_some());
         self.references.retain(|(_, user)| !user.is_cancelled());
 
         let mut earlier_users: HashMap<Arc<str>, Vec<CancellationToken>> = HashMap::new();
@@ -133,7 +126,7 @@ impl DrainingComponents {
             tasks.spawn(async move {
                 turn.wait().await;
                 wait_until_drained(&services, &id, &slot, &hurry).await;
-                let node = lock(&slot).take();
+                let node = slot.lock().take();
                 if let Some(node) = node {
                     node.stop(stop_deadline).await;
                 }
@@ -145,7 +138,7 @@ impl DrainingComponents {
     /// Returns a draining component that has been added to the configuration again.
     pub(super) fn take_back(&mut self, id: &str) -> Option<GraphNode> {
         let slot = self.slots.remove(id)?;
-        lock(&slot).take()
+        slot.lock().take()
     }
 
     /// Moves the draining components into `nodes`, so that at shutdown they stop before their
@@ -154,7 +147,7 @@ impl DrainingComponents {
         let mut forwarding = Vec::new();
         for (id, slot) in self.slots {
             if !nodes.contains_key(&id)
-                && let Some(node) = lock(&slot).take()
+                && let Some(node) = slot.lock().take()
             {
                 if node.has_outputs() {
                     forwarding.push(id.clone());
@@ -170,7 +163,7 @@ impl DrainingComponents {
     /// The IDs of the draining components.
     pub(super) fn ids(&self) -> Vec<Arc<str>> {
         let slots = self.slots.iter();
-        let present = slots.filter(|(_, slot)| lock(slot).is_some());
+        let present = slots.filter(|(_, slot)| slot.lock().is_some());
         present.map(|(id, _)| id.clone()).collect()
     }
 }
@@ -190,10 +183,10 @@ async fn wait_until_drained(
     };
 
     // Requests in flight may still reach it.
-    if lock(slot).as_ref().is_some_and(GraphNode::takes_data) {
+    if slot.lock().as_ref().is_some_and(GraphNode::takes_data) {
         pause().await;
     }
-    if let Some(node) = &*lock(slot) {
+    if let Some(node) = &*slot.lock() {
         node.close();
     }
 
@@ -209,8 +202,8 @@ async fn wait_until_drained(
 
     let mut has_logged = false;
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
-    let is_in_use = || lock(slot).as_ref().is_some_and(GraphNode::is_in_use);
-    while (is_in_use() || has_backlog()) && lock(slot).is_some() {
+    let is_in_use = || slot.lock().as_ref().is_some_and(GraphNode::is_in_use);
+    while (is_in_use() || has_backlog()) && slot.lock().is_some() {
         if hurry.is_cancelled() || Instant::now() > deadline {
             return;
         }

@@ -1,13 +1,10 @@
 //! Builds AWS API requests. The caller signs and sends them.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
 use http::StatusCode;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::{BoxError, web::ResponseFuture};
@@ -84,12 +81,12 @@ pub(super) struct RequestCounts(Mutex<BTreeMap<(&'static str, &'static str), f64
 
 impl RequestCounts {
     pub(super) fn add(&self, metric: &'static str, name: &'static str, count: f64) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         *counts.entry((metric, name)).or_default() += count;
     }
 
     pub(super) fn all(&self) -> Vec<((&'static str, &'static str), f64)> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         counts.iter().map(|(key, count)| (*key, *count)).collect()
     }
 }

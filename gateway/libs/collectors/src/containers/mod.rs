@@ -17,10 +17,10 @@ use std::{
     fs::{self, Metadata},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::{
@@ -238,7 +238,7 @@ impl ContainerCollector {
         &self,
         found: HashMap<PathBuf, CachedSamples>,
     ) -> HashMap<PathBuf, CachedSamples> {
-        let mut before = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.found.lock();
         std::mem::replace(&mut *before, found)
     }
 

@@ -9,13 +9,10 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use percent_encoding::utf8_percent_encode;
 use protos::prometheus::exposition::Exposition;
 use serde_json::Value;
@@ -213,7 +210,7 @@ impl ElasticsearchCollector {
             answer.as_ref().err(),
         );
         let past = {
-            let mut all = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.past.lock();
             let past = all.entry(part).or_default();
             past.asked += 1.0;
             if let Err(RequestError::Decode { .. }) = answer {
@@ -239,7 +236,7 @@ impl ElasticsearchCollector {
     /// Returns the cluster information, refreshing it if it is due.
     async fn about(&self) -> ClusterInfo {
         let known = {
-            let about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
+            let about = self.about.lock();
             about.clone()
         };
         if !known.is_due(self.options.about_interval) {
@@ -248,7 +245,7 @@ impl ElasticsearchCollector {
         let answer = self
             .fetch_if_enabled(true, self.web.json::<Value>("/"))
             .await;
-        let mut about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut about = self.about.lock();
         about.update(answer.and_then(Result::ok));
         about.clone()
     }

@@ -2,13 +2,13 @@
 
 use std::{
     fmt,
-    sync::{Mutex, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, header};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
+use parking_lot::Mutex;
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use serde::Deserialize;
 use serde_json::json;
@@ -80,19 +80,19 @@ impl GitHubApp {
         let token = HeaderValue::from_str(&format!("token {}", given.token));
         let mut token = token.map_err(|_| ApiError::InvalidToken)?;
         token.set_sensitive(true);
-        let mut kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.token.lock();
         *kept = Some((token.clone(), Instant::now()));
         Ok(token)
     }
 
     /// Discards a token that GitHub rejected.
     pub(super) fn forget(&self) {
-        let mut kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.token.lock();
         *kept = None;
     }
 
     fn present(&self) -> Option<HeaderValue> {
-        let kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.token.lock();
         let (token, since) = kept.as_ref()?;
         (since.elapsed() < KEPT).then(|| token.clone())
     }

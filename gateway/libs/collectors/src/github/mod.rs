@@ -9,13 +9,11 @@ mod tests;
 
 pub use app::{AppKeyError, GitHubApp};
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -257,7 +255,7 @@ impl GitHub {
         token: Option<&HeaderValue>,
     ) -> Result<CachedResponse, ApiError> {
         let kept = {
-            let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let kept = self.kept.lock();
             kept.get(path).cloned()
         };
         let tag = kept.as_ref().map(|kept| &kept.tag);
@@ -273,7 +271,7 @@ impl GitHub {
                     tag: tag.unwrap_or_else(|| HeaderValue::from_static("")),
                     body: answer.body,
                 };
-                let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut kept = self.kept.lock();
                 if found.tag.is_empty() {
                     kept.remove(path)
                 } else {

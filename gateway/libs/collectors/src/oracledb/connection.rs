@@ -3,12 +3,13 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread,
     time::Duration,
 };
 
 use oracledb::{ErrorKind, OracleNumber, OracleTimestamp, Row};
+use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -81,7 +82,7 @@ impl SessionDialer {
 
     /// Fails if logins are currently backed off or too many are pending.
     fn admit(&self) -> Result<(), String> {
-        let mut pause = self.pause.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pause = self.pause.lock();
         let (now, threads) = (Instant::now(), Arc::strong_count(&self.pause) - 1);
         if let Some(pause) = pause.as_ref().filter(|pause| pause.until > now) {
             return Err(pause.why.clone());
@@ -117,7 +118,7 @@ impl sql::SqlConnection for OracleConnection {
         let session = move || {
             // Set the backoff on this thread: the server delays repeated failed logins, possibly
             // beyond the scrape.
-            let set = |to| *pause.lock().unwrap_or_else(PoisonError::into_inner) = to;
+            let set = |to| *pause.lock() = to;
             match log_in(&source) {
                 Ok(session) => {
                     set(None);

@@ -4,9 +4,10 @@
 use std::{
     collections::HashSet,
     path::{Path, PathBuf},
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
+use parking_lot::Mutex;
 use syntax::SourceFile;
 
 use super::metric::{self, FileError, MetricQuery};
@@ -69,7 +70,7 @@ impl MetricsFiles {
 impl MetricsFile {
     async fn metrics(&self) -> Option<Metrics> {
         let read = tokio::fs::read(&self.path).await;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let taken = read.map_err(FileError::Read).and_then(|bytes| {
             if last.as_ref().is_none_or(|(known, _)| *known != bytes) {
                 let metrics = parse(&self.path, &bytes)?;

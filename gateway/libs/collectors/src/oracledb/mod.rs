@@ -12,14 +12,10 @@ mod tnsnames;
 pub use source::{DataSource, LoginCredentials, SourceError};
 pub use tnsnames::AliasError;
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
@@ -110,7 +106,7 @@ impl OracleCollector {
         let looks = join_all(looks).await;
 
         let mut page = ExpositionWriter::new(exposition);
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let mut errors = 0;
         for (target, (answers, took)) in self.targets.iter().zip(looks) {
             errors += self.write_metrics(target, answers, &mut counts, &mut page);

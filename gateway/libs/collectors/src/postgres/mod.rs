@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -26,6 +26,7 @@ use std::{
 
 use data_encoding::HEXLOWER;
 use futures::{StreamExt, future::join_all, stream};
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -298,7 +299,7 @@ impl PostgresCollector {
             return QueriesFile::default();
         };
         let read = tokio::fs::read_to_string(path).await;
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         match read {
             Ok(text) => {
                 let hash = HEXLOWER.encode(&Sha256::digest(&text));

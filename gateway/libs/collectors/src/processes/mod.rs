@@ -8,11 +8,9 @@ mod matcher;
 mod read;
 mod track;
 
-use std::{
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-};
+use std::path::PathBuf;
 
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 
 pub use self::matcher::{Name, ProcessAttributes, ProcessMatcher};
@@ -87,13 +85,7 @@ impl ProcessCollector {
     /// # Errors
     /// Fails if the previous scan is still blocked, because this one would block too.
     pub fn collect(&self, exposition: &mut Exposition) -> Result<(), ScanBlockedError> {
-        let mut state = match self.state.try_lock() {
-            Ok(state) => state,
-            Err(std::sync::TryLockError::Poisoned(state)) => PoisonError::into_inner(state),
-            Err(std::sync::TryLockError::WouldBlock) => {
-                return Err(ScanBlockedError);
-            }
-        };
+        let mut state = self.state.try_lock().ok_or(ScanBlockedError)?;
         let CollectorState {
             tracker,
             groups,

@@ -22,11 +22,9 @@ pub use client::query_info;
 pub use keys::{KeyListError, KeyPattern};
 pub use resp::RespError;
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::{Instant, timeout};
 
@@ -149,7 +147,7 @@ impl RedisCollector {
         let looked = match reached {
             Ok((mut client, info)) => {
                 let looked = self.collect_from(&mut client, &info, &mut metrics).await;
-                *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
+                *self.kept.lock() = Some(client);
                 looked
             }
             Err(error) => Err(error),
@@ -171,7 +169,7 @@ impl RedisCollector {
     /// Writes the exporter's own scrape metrics.
     fn write_scrape_status(&self, seconds: f64, metrics: &mut RedisMetrics) {
         let (looks, all_seconds) = {
-            let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut past = self.past.lock();
             past.looks += 1.0;
             past.seconds += seconds;
             (past.looks, past.seconds)
@@ -197,11 +195,7 @@ impl RedisCollector {
             let name = "exporter_last_scrape_connect_time_seconds";
             metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
         };
-        let kept = self
-            .kept
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let kept = self.kept.lock().take();
         if let Some(mut client) = kept
             && let Ok(Ok(_)) = timeout(KEPT, client.execute(&[b"PING"])).await
         {

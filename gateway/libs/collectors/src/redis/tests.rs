@@ -1,10 +1,11 @@
 //! Tests against a scripted server that replies like Redis 7.0.
 
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicUsize, Ordering},
 };
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 
 use super::*;
@@ -135,7 +136,7 @@ impl ReplyScript {
         let mut stream = BufReader::new(stream);
         while let Some(command) = read(&mut stream).await {
             let answer = (self.answer)(&command);
-            self.asked.lock().unwrap().push(command);
+            self.asked.lock().push(command);
             if answer.is_empty() {
                 return;
             }
@@ -253,7 +254,7 @@ async fn metrics_match_redis_exporter() {
     // The authenticated, named connection is reused.
     assert_has_lines(&scrape(&redis).await, &["redis_exporter_scrapes_total 2"]);
     assert_eq!(script.connections.load(Ordering::Relaxed), 1);
-    let asked = script.asked.lock().unwrap();
+    let asked = script.asked.lock();
     let greeted = asked.iter().filter(|command| command.starts_with("AUTH"));
     assert_eq!(greeted.count(), 1);
 }

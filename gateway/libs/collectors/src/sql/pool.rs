@@ -1,11 +1,8 @@
 //! A small connection pool, so that one hung query does not block the other users of a server.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::Instant,
@@ -119,7 +116,7 @@ impl<C: SqlConnection> ConnectionPool<C> {
     }
 
     fn idle<T>(&self, action: impl FnOnce(&mut Vec<C>) -> T) -> T {
-        action(&mut self.idle.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.idle.lock())
     }
 }
 

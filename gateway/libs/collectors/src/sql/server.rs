@@ -3,10 +3,10 @@
 use std::{
     collections::{BTreeSet, HashMap},
     fmt,
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{ConnectError, QueryError, ResultSet};
@@ -95,7 +95,7 @@ impl<C: SqlConnection> DatabaseServer<C> {
     }
 
     fn state<T>(&self, action: impl FnOnce(&mut ServerState<C>) -> T) -> T {
-        action(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.state.lock())
     }
 
     /// Runs the queries that `plan` chooses for the connected server, in sequence. Queries that

@@ -14,11 +14,9 @@ pub use line::TagFormats;
 pub use mapping::{MappingError, MetricMapper, RuleError};
 pub use relay::RelayBuffer;
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use protos::{StateCharge, prometheus::exposition::Exposition};
 use tokio::time::Instant;
 
@@ -103,7 +101,7 @@ impl StatsdAggregator {
     }
 
     fn state(&self) -> MutexGuard<'_, AggregatorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn count(&self, event: StatsdEvent, now: Instant, state: &mut AggregatorState) {

@@ -38,10 +38,7 @@ pub(super) fn cpu(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
 
 fn times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let stat = unix.options.paths.proc("stat")?;
-    let mut seen = unix
-        .cpu
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut seen = unix.cpu.lock();
     let before = std::mem::take(&mut *seen);
     for line in stat.lines() {
         let mut fields = line.split_ascii_whitespace();

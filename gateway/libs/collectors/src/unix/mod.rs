@@ -53,10 +53,11 @@ use std::{
     io,
     path::PathBuf,
     process::Output,
-    sync::{Mutex, PoisonError, atomic::AtomicU64},
+    sync::atomic::AtomicU64,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use tokio::{
@@ -386,7 +387,7 @@ impl UnixCollector {
     }
 
     fn log_error(&self, collector: &'static str, error: Option<CollectError>) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.said.lock();
         match error {
             None => drop(said.remove(collector)),
             Some(CollectError::NoData) => {}

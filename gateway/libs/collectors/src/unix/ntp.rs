@@ -3,7 +3,6 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
-    sync::PoisonError,
     time::{Duration, SystemTime},
 };
 
@@ -55,10 +54,7 @@ pub(super) fn ntp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
         io::ErrorKind::WouldBlock => CollectError::at(&options.server, &"timed out after 1s"),
         _ => CollectError::at(&options.server, &error),
     })?;
-    let mut midnight = unix
-        .leap_midnight
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut midnight = unix.leap_midnight.lock();
     write_metrics(page, options, &exchange, &mut midnight);
     Ok(())
 }

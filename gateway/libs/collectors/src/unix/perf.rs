@@ -1,6 +1,6 @@
 //! Collects per-CPU performance counters, which start counting at the first scrape.
 
-use std::{collections::BTreeSet, io, sync::PoisonError};
+use std::{collections::BTreeSet, io};
 
 use perf_event::{
     Builder, Counter,
@@ -143,7 +143,7 @@ pub(super) struct PerfCounters {
 }
 
 pub(super) fn perf(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
-    let mut counters = unix.perf.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut counters = unix.perf.lock();
     // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
         *counters = PerfCounters::open(&unix.options.perf, &unix.options.paths, PerfEvent::open)?;

@@ -1,10 +1,8 @@
 //! Defers a rebalance until the records that were polled before it are processed and committed.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rdkafka::{
     TopicPartitionList,
     consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol},
@@ -12,7 +10,7 @@ use rdkafka::{
     types::RDKafkaRespErr,
 };
 
-use crate::{context::CallbackContext, lock};
+use crate::context::CallbackContext;
 
 pub(super) type GroupConsumer = BaseConsumer<CallbackContext<RebalanceSlot>>;
 
@@ -46,11 +44,11 @@ pub(super) struct RebalanceSlot {
 
 impl RebalanceSlot {
     pub(super) fn is_pending(&self) -> bool {
-        lock(&self.pending).is_some()
+        self.pending.lock().is_some()
     }
 
     pub(super) fn take(&self) -> Option<Rebalance> {
-        lock(&self.pending).take()
+        self.pending.lock().take()
     }
 
     /// Applies rebalances immediately from now on. Dropping the consumer waits for them.
@@ -69,7 +67,7 @@ impl ConsumerContext for CallbackContext<RebalanceSlot> {
         kind: RDKafkaRespErr,
         list: &mut TopicPartitionList,
     ) {
-        *lock(&self.role.pending) = Some(match kind {
+        *self.role.pending.lock() = Some(match kind {
             RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS => Rebalance::Assign(list.clone()),
             _ => Rebalance::Revoke(list.clone()),
         });

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rdkafka::{
     message::{Header, OwnedHeaders},
     producer::{
@@ -16,7 +17,7 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::{Partitioner, ProducerMessage, ProducerOptions, unfinished::RecordDelivery};
 use crate::{
-    ClusterSettings, ErrorCode, KafkaError, context::CallbackContext, detached::DetachedDrop, lock,
+    ClusterSettings, ErrorCode, KafkaError, context::CallbackContext, detached::DetachedDrop,
     tls::TlsOptions,
 };
 
@@ -77,7 +78,7 @@ impl ProducerClient {
 
     pub(super) fn add_unusable_topic(&self, topic: &str, code: ErrorCode) {
         if topic.len() <= TOPIC_BYTES_MAX {
-            lock(&self.unusable_topics).insert(topic.to_owned());
+            self.unusable_topics.lock().insert(topic.to_owned());
             self.context().warn(
                 "topics",
                 &format!("cannot write to topic {topic:?}: {code}"),
@@ -86,7 +87,7 @@ impl ProducerClient {
     }
 
     pub(super) fn is_usable(&self) -> bool {
-        self.fatal_error().is_none() && lock(&self.unusable_topics).len() < UNUSABLE_TOPICS_MAX
+        self.fatal_error().is_none() && self.unusable_topics.lock().len() < UNUSABLE_TOPICS_MAX
     }
 
     /// Copies a record to librdkafka's buffer, waiting for space.
@@ -154,7 +155,7 @@ impl producer::Partitioner for RoundRobin {
         count: i32,
         is_available: impl Fn(i32) -> bool,
     ) -> i32 {
-        let mut topics = lock(&self.0);
+        let mut topics = self.0.lock();
         let last = topics.entry(topic.to_owned()).or_default();
         let mut following = (1..=count).map(|step| (*last + step) % count);
         *last = following

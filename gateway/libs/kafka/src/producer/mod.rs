@@ -7,19 +7,17 @@ mod client;
 mod options;
 mod unfinished;
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::{ClientProperties, ProducerClient};
 pub use options::{
     COMPRESSION_LEVEL_MAX, CompressionMethod, Partitioner, ProducerOptions, RequiredAcks,
 };
+use parking_lot::Mutex;
 use unfinished::{RecordDelivery, UnfinishedRecords};
 
-use crate::{ClusterSettings, ErrorCode, KafkaError, lock};
+use crate::{ClusterSettings, ErrorCode, KafkaError};
 
 /// The size limit for a batch of several records. It fits the brokers' default limit.
 const BATCH_BYTES_MAX: usize = 1_000_000;
@@ -112,7 +110,7 @@ impl Producer {
             let client = self.client()?;
             let result = self.attempt(&client, &records).await;
             // A failure that changed the properties says nothing about the records.
-            if result.is_ok() || *lock(&self.properties) == client.properties {
+            if result.is_ok() || *self.properties.lock() == client.properties {
                 return result;
             }
         }
@@ -121,9 +119,9 @@ impl Producer {
     /// Returns the client, replacing one that is broken or outdated.
     fn client(&self) -> Result<Arc<ProducerClient>, KafkaError> {
         let tls = self.settings.current_tls()?;
-        let mut properties = lock(&self.properties);
+        let mut properties = self.properties.lock();
         properties.tls = tls;
-        let mut current = lock(&self.client);
+        let mut current = self.client.lock();
         if let Some(client) = &*current
             && client.properties == *properties
             && client.is_usable()
@@ -143,7 +141,7 @@ impl Producer {
         let timeout = self.options.timeout;
         let waited = tokio::time::timeout(timeout, async {
             for (topic, message) in records {
-                let earlier = lock(&self.unfinished).claim(topic, message);
+                let earlier = self.unfinished.lock().claim(topic, message);
                 deliveries.push(match earlier {
                     Some(delivery) => delivery,
                     None => client.enqueue(topic, message, self.writes_tombstones).await,
@@ -169,7 +167,7 @@ impl Producer {
                 self.adapt(client, code, topic, message);
                 failure.get_or_insert((code, topic));
             } else {
-                lock(&self.unfinished).insert(topic, message, delivery);
+                self.unfinished.lock().insert(topic, message, delivery);
             }
         }
         Err(client.context().with_cause(match failure {
@@ -191,7 +189,7 @@ impl Producer {
         topic: &str,
         message: &ProducerMessage,
     ) {
-        let mut properties = lock(&self.properties);
+        let mut properties = self.properties.lock();
         match code {
             ErrorCode::ClusterAuthorizationFailed
             | ErrorCode::UnsupportedFeature

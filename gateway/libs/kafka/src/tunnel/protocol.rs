@@ -1,13 +1,14 @@
 //! Relays Kafka's frames, and replaces the broker addresses in them. Only the fields up to the last
 //! address are read; see <https://kafka.apache.org/protocol>.
 
-use std::{collections::HashMap, io, sync::Mutex};
+use std::{collections::HashMap, io};
 
 use bytes::{Buf, BufMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 
 use super::{BrokerStream, LOOPBACK};
-use crate::{cluster::address, lock};
+use crate::cluster::address;
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -70,7 +71,7 @@ async fn relay_requests(
         let key = fields.get_i16();
         let version = fields.get_i16();
         if matches!(key, METADATA | FIND_COORDINATOR | API_VERSIONS) {
-            lock(pending).insert(fields.get_i32(), (key, version));
+            pending.lock().insert(fields.get_i32(), (key, version));
         }
 
         broker.write_u32(length).await?;
@@ -90,7 +91,7 @@ async fn relay_responses(
         let mut frame = (&mut broker).take(length.into());
         let correlation_id = frame.read_i32().await?;
 
-        let Some((key, version)) = lock(pending).remove(&correlation_id) else {
+        let Some((key, version)) = pending.lock().remove(&correlation_id) else {
             client.write_u32(length).await?;
             client.write_i32(correlation_id).await?;
             tokio::io::copy(&mut frame, &mut client).await?;

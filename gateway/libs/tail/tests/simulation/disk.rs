@@ -5,9 +5,10 @@ use std::{
     ffi::OsString,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use tail::{FileStat, FileSystem};
 
 /// The resolution of file times, which kernels take from their tick.
@@ -52,41 +53,37 @@ pub(crate) struct Inode {
 }
 
 impl MemoryFileSystem {
-    fn lock(&self) -> MutexGuard<'_, MemoryState> {
-        self.0.lock().unwrap()
-    }
-
     pub(crate) fn now(&self) -> u64 {
-        self.lock().now
+        self.0.lock().now
     }
 
     pub(crate) fn wait(&self, nanoseconds: u64) {
-        self.lock().now += nanoseconds;
+        self.0.lock().now += nanoseconds;
     }
 
     /// Sets the clock back.
     pub(crate) fn set_back(&self, nanoseconds: u64) {
-        self.lock().now -= nanoseconds;
+        self.0.lock().now -= nanoseconds;
     }
 
     /// Simulates a reboot that renumbers the devices.
     pub(crate) fn change_device(&self) {
-        self.lock().device += 1;
+        self.0.lock().device += 1;
     }
 
     /// Makes all open handles stale.
     pub(crate) fn mount_again(&self) {
-        self.lock().mounts += 1;
+        self.0.lock().mounts += 1;
     }
 
     /// Simulates running out of file descriptors.
     pub(crate) fn hold_none(&self) {
-        self.lock().holds_none = true;
+        self.0.lock().holds_none = true;
     }
 
     /// Returns the file of a handle that is not stale.
     fn file<'h>(&self, handle: &'h MemoryHandle) -> io::Result<&'h File> {
-        let state = self.lock();
+        let state = self.0.lock();
         let found = state.names.get(&handle.path);
         let is_there = found.is_some_and(|file| Arc::ptr_eq(file, &handle.file));
         if handle.mount == state.mounts && (is_there || !state.holds_none) {
@@ -98,7 +95,7 @@ impl MemoryFileSystem {
 
     /// Creates or replaces a file. Like most filesystems, this uses the lowest free inode.
     pub(crate) fn create(&self, path: &str) -> File {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let state = &mut *state;
         let gone = state
             .all
@@ -123,12 +120,12 @@ impl MemoryFileSystem {
     }
 
     pub(crate) fn get(&self, path: &str) -> Option<File> {
-        self.lock().names.get(Path::new(path)).cloned()
+        self.0.lock().names.get(Path::new(path)).cloned()
     }
 
     pub(crate) fn append(&self, file: &File, text: &[u8]) {
         let now = self.now();
-        let mut node = file.lock().unwrap();
+        let mut node = file.lock();
         node.text.extend_from_slice(text);
         node.modified = now / TICK * TICK;
     }
@@ -140,12 +137,12 @@ impl MemoryFileSystem {
 
     /// Overwrites existing bytes.
     pub(crate) fn write_at(&self, file: &File, offset: usize, text: &[u8]) {
-        file.lock().unwrap().text[offset..offset + text.len()].copy_from_slice(text);
+        file.lock().text[offset..offset + text.len()].copy_from_slice(text);
         self.append(file, b"");
     }
 
     pub(crate) fn text(&self, file: &File) -> Vec<u8> {
-        file.lock().unwrap().text.clone()
+        file.lock().text.clone()
     }
 
     pub(crate) fn truncate(&self, file: &File) {
@@ -153,18 +150,18 @@ impl MemoryFileSystem {
     }
 
     pub(crate) fn shorten(&self, file: &File, bytes: usize) {
-        file.lock().unwrap().text.truncate(bytes);
+        file.lock().text.truncate(bytes);
         self.append(file, b"");
     }
 
     /// Copies the modification time, as `gzip` does.
     pub(crate) fn copy_time(&self, from: &File, to: &File) {
-        let modified = from.lock().unwrap().modified;
-        to.lock().unwrap().modified = modified;
+        let modified = from.lock().modified;
+        to.lock().modified = modified;
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if let Some(file) = state.names.remove(Path::new(from)) {
             unlink(state.names.insert(to.into(), file));
             state.renamed = state.now / TICK * TICK;
@@ -172,13 +169,13 @@ impl MemoryFileSystem {
     }
 
     pub(crate) fn remove(&self, path: &str) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         unlink(state.names.remove(Path::new(path)));
         state.renamed = state.now / TICK * TICK;
     }
 
     pub(crate) fn paths(&self) -> Vec<String> {
-        let names = &self.lock().names;
+        let names = &self.0.lock().names;
         names
             .keys()
             .map(|path| path.to_str().unwrap().to_owned())
@@ -200,8 +197,8 @@ impl MemoryFileSystem {
     }
 
     fn about(&self, file: &File) -> FileStat {
-        let device = self.lock().device;
-        let node = file.lock().unwrap();
+        let device = self.0.lock().device;
+        let node = file.lock();
         FileStat {
             id: node.inode + 1_000_000 * device,
             size: node.text.len() as u64,
@@ -214,7 +211,7 @@ impl MemoryFileSystem {
 
 fn unlink(file: Option<File>) {
     if let Some(file) = file {
-        file.lock().unwrap().links -= 1;
+        file.lock().links -= 1;
     }
 }
 
@@ -227,7 +224,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn open(&self, path: &Path) -> io::Result<MemoryHandle> {
-        let state = self.lock();
+        let state = self.0.lock();
         let file = state.names.get(path).cloned();
         let file = file.ok_or(ErrorKind::NotFound)?;
         let mount = state.mounts;
@@ -240,7 +237,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn read(&self, handle: &MemoryHandle, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        let node = self.file(handle)?.lock().unwrap();
+        let node = self.file(handle)?.lock();
         let rest = node.text.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(into.len());
         into[..count].copy_from_slice(&rest[..count]);
@@ -248,7 +245,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        let state = self.lock();
+        let state = self.0.lock();
         // A directory exists as long as it contains a file.
         let inside = state.names.keys().flat_map(|path| path.ancestors());
         let inside = inside.filter(|path| path.parent() == Some(folder));
@@ -257,7 +254,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn renamed(&self, _: &Path) -> io::Result<u64> {
-        Ok(self.lock().renamed)
+        Ok(self.0.lock().renamed)
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {

@@ -8,7 +8,7 @@ use std::{
     fs, io,
     num::NonZeroU32,
     path::{Path, PathBuf},
-    sync::{Arc, LazyLock, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{Arc, LazyLock, atomic::AtomicBool},
 };
 
 use engine::graph::ComponentError;
@@ -25,6 +25,7 @@ use gix_transport::{
     Protocol,
     client::blocking_io::{Transport as Talk, http::Transport},
 };
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -81,10 +82,10 @@ impl GitRepository {
     /// Fails if the fetch or checkout fails. The existing checkout is left unchanged.
     pub(super) fn pull(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let lock = {
-            let mut folders = FOLDERS.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut folders = FOLDERS.lock();
             folders.entry(self.folder.clone()).or_default().clone()
         };
-        let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = lock.lock();
         let present = self.present();
         let found = match &self.place {
             RepositoryUrl::Here(path) => {

@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use engine::graph::ComponentError;
@@ -18,6 +18,7 @@ use gix_transport::{
     Protocol,
     client::git::{ConnectMode, blocking_io::Connection},
 };
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -128,7 +129,7 @@ impl Drop for SshSession {
 
 /// Kills the process if it is still running. Errors are ignored because there is no way to recover.
 fn end(child: &Mutex<Child>) {
-    let mut child = child.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut child = child.lock();
     let _ = child.kill();
     let _ = child.wait();
 }

@@ -7,7 +7,7 @@
 use std::{
     any::Any,
     io::{self, BufRead, Cursor, Read, Write},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header, response::Parts,
 };
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 use support::blocks::http_client::resolve;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -300,14 +301,9 @@ struct SharedExchange {
 }
 
 impl HttpExchange {
-    fn lock(&self) -> MutexGuard<'_, SharedExchange> {
-        // A panic cannot leave the state inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the response headers and body. The first call sends the request.
     fn respond(&self) -> io::Result<(Bytes, Bytes)> {
-        let shared = &mut *self.lock();
+        let shared = &mut *self.0.lock();
         let answer = shared.answer.get_or_insert_with(|| {
             let body = Bytes::from(std::mem::take(&mut shared.body));
             let (head, ()) = std::mem::take(&mut shared.request).into_parts();
@@ -323,7 +319,7 @@ impl HttpExchange {
 
 impl Write for HttpExchange {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.lock().body.extend_from_slice(bytes);
+        self.0.lock().body.extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

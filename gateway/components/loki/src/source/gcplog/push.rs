@@ -1,9 +1,6 @@
 //! The HTTP server for push subscriptions.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use engine::{
@@ -14,6 +11,7 @@ use engine::{
 };
 use http::{Method, StatusCode, request::Parts};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
 use support::{
@@ -125,7 +123,7 @@ impl PushService {
         let (data, known) = request.read().map_err(malformed)?;
         share.reserve(2 * parsed_size(&data)).map_err(refused)?;
         let line = {
-            let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut lines = self.lines.lock();
             lines
                 .line(&data, &known)
                 .map_err(|error| malformed(error.to_string()))?

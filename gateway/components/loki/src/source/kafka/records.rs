@@ -1,9 +1,6 @@
 //! Converts Kafka records to entries, and stores their offsets in the same WAL commit.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload, Tenant},
@@ -14,6 +11,7 @@ use kafka::{
     KafkaError, PartitionId,
     consumer::{ConsumedRecord, FetchedRecords, RecordHandler},
 };
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::kafka::record_tenant;
 use xxhash_rust::xxh3::xxh3_64;
@@ -109,8 +107,8 @@ impl RecordConverter {
         })
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, ConverterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> parking_lot::MutexGuard<'_, ConverterState> {
+        self.state.lock()
     }
 
     /// Returns the WAL metadata updates that move a partition's position to `next`.

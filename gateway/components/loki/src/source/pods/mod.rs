@@ -7,7 +7,7 @@ mod log;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::SystemTime,
 };
 
@@ -18,6 +18,7 @@ use engine::{
 };
 use kube::Client;
 use kubernetes::ServerArguments;
+use parking_lot::Mutex;
 use support::{clock, scrape::status::moment, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -101,7 +102,7 @@ impl TailerState {
         options: TailerOptions<'_>,
     ) -> Result<ReaderManager<PodLogSource, 3>, ComponentError> {
         let server = Some(options.server.clone());
-        let before = std::mem::replace(&mut *lock(&self.server), server.clone());
+        let before = std::mem::replace(&mut *self.server.lock(), server.clone());
         if before != server {
             self.readers.clear_reusable_state();
         }
@@ -126,7 +127,7 @@ impl TailerState {
 
     /// Returns a `target` debug block for each container that this node reads.
     pub(super) fn debug_info(&self, containers: &[NamedContainer]) -> Vec<(&'static str, Object)> {
-        let statuses = lock(&self.statuses.0);
+        let statuses = self.statuses.0.lock();
         let shown = containers.iter().filter_map(|named| {
             let status = statuses.get(&named.container)?;
             let mut shown = Object::default();
@@ -140,10 +141,6 @@ impl TailerState {
         });
         shown.collect()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Converts labels to a configuration value.
@@ -164,7 +161,7 @@ impl PodLogSource {
     }
 
     fn record(&self, container: &Container, status: TailerStatus) {
-        let mut statuses = lock(&self.statuses.0);
+        let mut statuses = self.statuses.0.lock();
         match statuses.get_mut(container) {
             Some(known) => *known = status,
             None => drop(statuses.insert(container.clone(), status)),
@@ -180,7 +177,7 @@ impl PodLogSource {
     }
 
     fn forget(&self, container: &Container) -> TailerStatus {
-        let mut statuses = lock(&self.statuses.0);
+        let mut statuses = self.statuses.0.lock();
         let status = statuses.remove(container);
         let namespace = &container.namespace;
         if self.health.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {

@@ -1,10 +1,6 @@
 //! Copies read positions to the other cluster members, which need them if this node crashes.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use engine::{
@@ -12,8 +8,7 @@ use engine::{
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
 };
 use futures::future::join_all;
-
-use super::lock;
+use parking_lot::Mutex;
 
 /// How often a node sends the positions of its targets.
 pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,18 +19,18 @@ pub(super) struct PeerCheckpoints<const N: usize>(Mutex<HashMap<u64, [u64; N]>>)
 
 impl<const N: usize> PeerCheckpoints<N> {
     pub(super) fn get(&self, target: u64) -> Option<[u64; N]> {
-        lock(&self.0).get(&target).copied()
+        self.0.lock().get(&target).copied()
     }
 
     pub(super) fn retain(&self, exists: impl Fn(u64) -> bool) {
-        lock(&self.0).retain(|target, _| exists(*target));
+        self.0.lock().retain(|target, _| exists(*target));
     }
 }
 
 impl<const N: usize> PeerHandler for PeerCheckpoints<N> {
     fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
         let entries = request.body.chunks_exact((1 + N) * size_of::<u64>());
-        lock(&self.0).extend(entries.map(|mut entry| {
+        self.0.lock().extend(entries.map(|mut entry| {
             let target = entry.get_u64();
             (target, std::array::from_fn(|_| entry.get_u64()))
         }));

@@ -34,7 +34,7 @@ mod routing;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -54,6 +54,7 @@ use otelcol_shared::{
     blocks::{LinkBlock, RetryOnFailure, SendingQueue},
     storage::queue_import::QueueImporter,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -276,13 +277,13 @@ impl Component {
 
     fn known(&self) -> BTreeSet<String> {
         let known = self.ctx.reload_state::<LastBackends>();
-        let known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = known.lock();
         known.clone()
     }
 
     fn remember(&self, backends: &BTreeSet<String>) {
         let known = self.ctx.reload_state::<LastBackends>();
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = known.lock();
         known.clone_from(backends);
     }
 

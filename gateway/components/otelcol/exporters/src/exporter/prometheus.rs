@@ -19,10 +19,7 @@
 mod cache;
 mod time_order;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{
@@ -32,6 +29,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     BufferCharge,
@@ -293,7 +291,7 @@ impl Component {
             charge.cover(limit, memory);
             memory.check()?;
             let mut transaction = self.cache.begin(tenant);
-            let idle = lock(&self.converters).pop();
+            let idle = self.converters.lock().pop();
             let mut converter = idle.unwrap_or_else(|| match &self.names {
                 Some(names) => Converter::like_collector(names.clone()),
                 None => Converter::new(),
@@ -302,7 +300,7 @@ impl Component {
             let now = clock::milliseconds();
             let converted = converter.convert(&bytes, self.options, now, &mut transaction);
             let may_be_out_of_order = converter.may_be_out_of_order();
-            lock(&self.converters).push(converter);
+            self.converters.lock().push(converter);
             match converted {
                 Ok(mut converted) => {
                     if may_be_out_of_order {
@@ -321,9 +319,4 @@ impl Component {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave the locked data inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -39,10 +39,7 @@ mod store;
 mod text;
 mod translate;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
@@ -55,6 +52,7 @@ use otelcol_shared::{
     ConsumerHandle,
     read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
 };
+use parking_lot::Mutex;
 use support::ArgumentError;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
@@ -162,11 +160,11 @@ impl graph::Component for Component {
             translation,
             ..
         } = &*self.arguments;
-        lock(&self.store).use_settings(translation);
+        self.store.lock().use_settings(translation);
         let expire = async {
             loop {
                 tokio::time::sleep(EXPIRY_INTERVAL).await;
-                lock(&self.store).expire(self.arguments.metric_expiration);
+                self.store.lock().expire(self.arguments.metric_expiration);
             }
         };
         tokio::select! {
@@ -209,14 +207,14 @@ impl Component {
         let (arguments, store, ctx) =
             (self.arguments.clone(), self.store.clone(), self.ctx.clone());
         staged.effects.then(move || {
-            let Some(translated) = lock(&pending).take() else {
+            let Some(translated) = pending.lock().take() else {
                 return;
             };
             let (ledger, memory) = (ctx.services().ledger(), ctx.services().memory());
             let limit = arguments
                 .max_memory
                 .map_or(memory.limit() / BUDGET_PARTS, |size| size.bytes());
-            let mut store = lock(&store);
+            let mut store = store.lock();
             store.use_settings(&arguments.translation);
             let dropped = store.apply(translated, memory, limit);
             let count = |outcome, items| ledger.count(ctx.id(), signal, &tenant, outcome, items);
@@ -244,8 +242,8 @@ impl ReadHandler for Component {
         let turn = self.scraping.clone().lock_owned().await;
         let encoded = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            lock(&store).expire(expiration);
-            let families = lock(&store).snapshot();
+            store.lock().expire(expiration);
+            let families = store.lock().snapshot();
             options.respond(&families, &memory)
         });
         let encoded = encoded.await.unwrap_or_else(|error| Err(error.into()));
@@ -256,8 +254,4 @@ impl ReadHandler for Component {
             ))
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,11 +16,7 @@
 //! }
 //! ```
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
@@ -32,6 +28,7 @@ use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth, UserBinding},
 };
+use parking_lot::Mutex;
 use support::ArgumentError;
 use syntax::Secret;
 use tokio::time::{Instant, sleep};
@@ -410,7 +407,7 @@ impl ReloadableValue {
             Self::Given(text) => return Ok(text.clone()),
             Self::File(path, cell) => (path, cell),
         };
-        let mut known = cell.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = cell.lock();
         if let Some((read, text)) = &*known
             && read.elapsed() < FILE_AGE
         {
@@ -587,7 +584,7 @@ mod tests {
         assert_eq!(text.get().unwrap(), "first");
         if let ReloadableValue::File(_, cell) = &text {
             let old = Instant::now() - FILE_AGE;
-            *cell.lock().unwrap() = Some((old, "first".to_owned()));
+            *cell.lock() = Some((old, "first".to_owned()));
         }
         std::fs::write(&path, "second\n").unwrap();
         assert_eq!(text.get().unwrap(), "second");

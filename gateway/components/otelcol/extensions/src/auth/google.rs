@@ -14,7 +14,7 @@
 //! ```
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -28,6 +28,7 @@ use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
 };
+use parking_lot::Mutex;
 use support::ArgumentError;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -198,7 +199,7 @@ impl TokenCache {
         if let Some(project) = quota_project {
             projects.insert(QUOTA_PROJECT, value(&project)?);
         }
-        *self.projects.lock().unwrap_or_else(PoisonError::into_inner) = projects;
+        *self.projects.lock() = projects;
         let mut header = value(&format!("Bearer {}", token.text.expose()))?;
         header.set_sensitive(true);
         Ok((header, token.until))
@@ -212,7 +213,7 @@ impl ClientAuth for TokenCache {
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError> {
         self.held.apply(headers)?;
-        let projects = self.projects.lock().unwrap_or_else(PoisonError::into_inner);
+        let projects = self.projects.lock();
         headers.extend(projects.clone());
         Ok(())
     }

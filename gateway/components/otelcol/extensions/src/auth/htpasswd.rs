@@ -3,12 +3,13 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
     thread::available_parallelism,
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use md5::Md5;
+use parking_lot::{Mutex, MutexGuard};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use syntax::Secret;
@@ -117,7 +118,7 @@ impl StoredPassword {
     }
 
     fn outcomes(&self) -> MutexGuard<'_, VerificationCache> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcomes.lock()
     }
 }
 

@@ -10,10 +10,9 @@ pub mod oidc;
 pub mod sigv4;
 mod users;
 
-use std::sync::{Mutex, PoisonError};
-
 use engine::{batch::Refusal, graph::ComponentError};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use parking_lot::Mutex;
 use support::{handler::ClientAuthError, identity::unauthenticated};
 
 /// The refusal for missing or invalid credentials. It does not say which, so that it does not
@@ -38,11 +37,11 @@ struct CachedToken(Mutex<Option<Result<HeaderValue, ComponentError>>>);
 
 impl CachedToken {
     fn hold(&self, token: Result<HeaderValue, ComponentError>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+        *self.0.lock() = Some(token);
     }
 
     fn apply(&self, headers: &mut HeaderMap) -> Result<(), ClientAuthError> {
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.0.lock();
         let token = held.clone().ok_or(ClientAuthError::TokenPending)?;
         headers.insert(
             header::AUTHORIZATION,

@@ -4,7 +4,7 @@
 use std::{
     collections::{HashMap, HashSet},
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -17,6 +17,7 @@ use engine::{
 use futures::future::BoxFuture;
 use http::{HeaderMap, header::AUTHORIZATION};
 use otelcol_shared::handler::{Identity, ServerAuth, UserBinding, attribute_key};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::htpasswd::{StoredPassword, is_unsupported};
 
@@ -111,7 +112,7 @@ impl UserRegistry {
             let password = unchanged.unwrap_or_else(|| StoredPassword::new(written));
             new.passwords.insert(name.to_owned(), password);
         }
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.table.write() = new;
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -131,7 +132,7 @@ impl UserRegistry {
     }
 
     fn table(&self) -> RwLockReadGuard<'_, UserTable> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        self.table.read()
     }
 }
 

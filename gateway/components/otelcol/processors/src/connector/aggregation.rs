@@ -13,13 +13,14 @@ use std::{
     fmt, mem,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use connectors::SpanAggregator;
+use parking_lot::{Mutex, MutexGuard};
 use protos::{Signal, split_bytes};
 use support::{clock, uuid::uuid};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
@@ -420,8 +421,7 @@ impl<A: SpanAggregator> fmt::Debug for SpanAggregation<A> {
 
 impl<A: SpanAggregator> ReloadState<A> {
     fn counts(&self) -> MutexGuard<'_, HashMap<Tenant, TenantAggregate<A>>> {
-        // A panic cannot leave the map inconsistent.
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }
 

@@ -34,7 +34,7 @@ mod progress;
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -47,6 +47,7 @@ use engine::{
 };
 use futures::{StreamExt, future::join, stream};
 use otelcol_shared::{OutputBlock, output::SignalRouter};
+use parking_lot::{Mutex, MutexGuard};
 use protos::Signal;
 use support::{ArgumentError, component_metrics};
 use tokio::{
@@ -274,7 +275,7 @@ impl Consumer for Component {
 
 impl Component {
     fn state(&self) -> MutexGuard<'_, FailoverState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Stages the batch at each level in turn. Staged writes name the queues that a level leads to,

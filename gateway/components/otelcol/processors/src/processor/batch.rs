@@ -23,11 +23,7 @@
 //! }
 //! ```
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
@@ -37,6 +33,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
+use parking_lot::Mutex;
 use support::ArgumentError;
 
 /// Default maximum number of items per request.
@@ -193,7 +190,7 @@ impl MetadataCombinations {
         if metadata.is_empty() {
             return Ok(());
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.contains(metadata) {
             return Ok(());
         }

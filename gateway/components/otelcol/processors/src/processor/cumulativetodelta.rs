@@ -22,11 +22,7 @@
 
 mod journal;
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -36,6 +32,7 @@ use engine::{
 };
 use futures::future::{BoxFuture, join};
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
+use parking_lot::Mutex;
 use protos::{
     DeltaState, ExpiringState, FirstPointPolicy, Metric, MetricKind, MovableState, totals,
 };
@@ -46,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use self::journal::TenantJournals;
 use super::{
     matching::{MatchType, StringMatcher},
-    series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, lock, transfer},
+    series::{PendingChange, SWEEP, SeriesLimit, TenantStates, convert, forward, transfer},
 };
 
 /// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
@@ -209,13 +206,13 @@ impl ReloadState {
     /// `max_staleness`, these tenants could otherwise never add a series again.
     fn evict_over_limit(&self) {
         let before = clock::nanoseconds().saturating_sub(journal::RETENTION.as_nanos() as u64);
-        let tenants = lock(&self.over_limit).clone();
+        let tenants = self.over_limit.lock().clone();
         for tenant in tenants {
             let deltas = self.tenants.of(&tenant);
-            let mut series = lock(&deltas);
+            let mut series = deltas.lock();
             series.forget(before);
             if series.is_empty() {
-                lock(&self.over_limit).remove(&tenant);
+                self.over_limit.lock().remove(&tenant);
             }
         }
     }
@@ -288,7 +285,7 @@ impl KeyedState for Component {
                 .await
                 .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
 
-            self.ctx.limit_state(lock(&deltas).charge(), tenant);
+            self.ctx.limit_state(deltas.lock().charge(), tenant);
             transfer::import(deltas, chunk).await
         })
     }
@@ -336,13 +333,13 @@ impl Component {
         let converted = convert(&self.ctx, &batch, move |body| {
             let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
             let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
-            let mut series = lock(&deltas);
+            let mut series = deltas.lock();
             limit.begin(series.charge());
             series.set_ring_key(ring_key);
             let (converted, parts) = series.convert(&body, first, is_selected);
             let checked = limit.check(series.charge());
             if series.charge().is_over_limit() {
-                lock(&state.over_limit).insert(owner);
+                state.over_limit.lock().insert(owner);
             }
             drop(series);
             // The guard is created here so that the change is rolled back if the caller is

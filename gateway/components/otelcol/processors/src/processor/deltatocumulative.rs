@@ -32,7 +32,7 @@ use protos::{MovableState, RunningTotals};
 use support::{ArgumentError, clock};
 use tokio_util::sync::CancellationToken;
 
-use super::series::{PendingChange, SeriesLimit, TenantStates, convert, forward, lock, transfer};
+use super::series::{PendingChange, SeriesLimit, TenantStates, convert, forward, transfer};
 
 /// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -127,7 +127,7 @@ impl KeyedState for Component {
 
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
         let totals = self.tenants.of(&chunk.tenant);
-        self.ctx.limit_state(lock(&totals).charge(), &chunk.tenant);
+        self.ctx.limit_state(totals.lock().charge(), &chunk.tenant);
         Box::pin(transfer::import(totals, chunk))
     }
 }
@@ -161,7 +161,7 @@ impl Component {
         let source_hash = batch.context.source_hash;
         let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
-            let mut series = lock(&totals);
+            let mut series = totals.lock();
             limit.begin(series.charge());
             series.set_ring_key(ring_key);
             series.set_source_hash(source_hash);

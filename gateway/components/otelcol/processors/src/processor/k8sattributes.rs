@@ -40,10 +40,7 @@ mod rules;
 mod table;
 mod view;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
@@ -52,6 +49,7 @@ use engine::{
     },
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock};
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use support::component_metrics;
 use tokio::{sync::watch, time::timeout};
@@ -254,7 +252,7 @@ type SharedCluster = Mutex<Option<Arc<ClusterCache>>>;
 impl K8sAttributesProcessor {
     fn keep(&self, cluster: Option<Arc<ClusterCache>>) {
         let kept = self.ctx.reload_state::<SharedCluster>();
-        *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
+        *kept.lock() = cluster;
     }
 
     /// Watches the cluster and reports health until cancelled.

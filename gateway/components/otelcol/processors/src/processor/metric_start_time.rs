@@ -34,7 +34,7 @@ use regex::Regex;
 use support::{ArgumentError, clock};
 use tokio_util::sync::CancellationToken;
 
-use super::series::{SeriesLimit, TenantStates, convert, forward, lock};
+use super::series::{SeriesLimit, TenantStates, convert, forward};
 
 /// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time
 /// and delta metrics are left unchanged. `subtract_initial_point` also skips non-monotonic sums.
@@ -174,7 +174,7 @@ impl Component {
                     StartTimePolicy::At(stated(&body, &name).unwrap_or(*BEGUN))
                 }
             };
-            let mut series = lock(&starts);
+            let mut series = starts.lock();
             limit.begin(series.charge());
             let converted = series.convert(&body, begin, clock::nanoseconds());
             limit.check(series.charge()).map(|()| converted)

@@ -1,13 +1,11 @@
 //! Test helpers that build sums and gauges and record output.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::batch::{
     Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites,
 };
+use parking_lot::Mutex;
 use protos::{
     Signal, count_items,
     otlp::{
@@ -37,7 +35,7 @@ impl Consumer for RecordingOutput {
                 return Err(Refusal::unavailable("queue_full", "full"));
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
-            self.taken.lock().unwrap().push(shown(&body));
+            self.taken.lock().push(shown(&body));
             Ok(StagedWrites::nothing())
         })
     }

@@ -6,7 +6,7 @@ use std::{
     collections::HashMap,
     mem,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -17,6 +17,7 @@ use engine::{
     batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
+use parking_lot::Mutex;
 use protos::{
     Converted, ExpiringState, MovableState, Signal, StateCharge, UndoableState, count_items,
 };
@@ -48,7 +49,7 @@ impl<S> Default for TenantStates<S> {
 
 impl<S: ExpiringState> TenantStates<S> {
     pub(super) fn of(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
-        let mut tenants = lock(&self.0);
+        let mut tenants = self.0.lock();
         match tenants.get(tenant) {
             Some(state) => state.series.clone(),
             None => tenants.entry(tenant.clone()).or_default().series.clone(),
@@ -63,11 +64,11 @@ impl<S: ExpiringState> TenantStates<S> {
         S: MovableState,
     {
         let stale_before = context.takeover.stale_before;
-        if let Some(state) = lock(&self.0).get_mut(&context.tenant)
+        if let Some(state) = self.0.lock().get_mut(&context.tenant)
             && state.stale_before < stale_before
         {
             state.stale_before = stale_before;
-            lock(&state.series).forget_unkeyed(stale_before);
+            state.series.lock().forget_unkeyed(stale_before);
         }
     }
 
@@ -81,18 +82,19 @@ impl<S: ExpiringState> TenantStates<S> {
     }
 
     pub(super) fn forget(&self, before: u64) {
-        let all: Vec<_> = lock(&self.0).values().map(|it| it.series.clone()).collect();
+        let all: Vec<_> = self.0.lock().values().map(|it| it.series.clone()).collect();
         for series in all {
-            lock(&series).forget(before);
+            series.lock().forget(before);
         }
         // Keep empty state that a request is currently using.
-        lock(&self.0)
-            .retain(|_, it| Arc::strong_count(&it.series) > 1 || !lock(&it.series).is_empty());
+        self.0
+            .lock()
+            .retain(|_, it| Arc::strong_count(&it.series) > 1 || !it.series.lock().is_empty());
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        self.0.lock().is_empty()
     }
 }
 
@@ -121,7 +123,7 @@ impl<S: UndoableState> PendingChange<S> {
 impl<S: UndoableState> Drop for PendingChange<S> {
     fn drop(&mut self) {
         if !*self.is_committed.get_mut() {
-            lock(&self.series).take_back(mem::take(&mut self.parts));
+            self.series.lock().take_back(mem::take(&mut self.parts));
         }
     }
 }
@@ -201,9 +203,4 @@ pub(super) async fn forward(
         effects.dropped(ctx.id(), Signal::Metrics, &tenant, reason, items);
     }
     Ok(staged)
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave a series half converted.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

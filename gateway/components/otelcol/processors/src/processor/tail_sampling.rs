@@ -46,7 +46,7 @@ use std::{
     collections::{BTreeMap, HashSet},
     fmt,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -61,6 +61,7 @@ use otelcol_shared::{
     ConsumerHandle, DebugMetrics, OutputBlock,
     sharding::{ShardingKeys, Sharing},
 };
+use parking_lot::Mutex;
 use protos::Signal;
 use support::ArgumentError;
 use tokio_util::sync::CancellationToken;

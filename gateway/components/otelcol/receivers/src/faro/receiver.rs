@@ -33,7 +33,7 @@ mod source_maps;
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -55,6 +55,7 @@ use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use otelcol_shared::{ConsumerHandle, logfmt};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use protos::Budget;
 use serde::de::DeserializeOwned;
@@ -463,7 +464,7 @@ impl FaroService {
         }
         let app = &payload.meta.app;
         let key = format!("{}:{}", app.name, app.environment);
-        let mut apps = self.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut apps = self.apps.lock();
         if apps.len() >= APPS_MAX && !apps.contains_key(&key) {
             apps.retain(|_, bucket| !bucket.is_full());
             if apps.len() >= APPS_MAX {

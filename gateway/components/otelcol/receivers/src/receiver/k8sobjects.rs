@@ -28,15 +28,12 @@ mod event;
 mod reader;
 mod records;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::graph::{self, ComponentContext, ComponentError, Fanout, Health};
 use futures::{FutureExt, future::join_all};
 use otelcol_shared::OutputBlock;
+use parking_lot::Mutex;
 use protos::Signal;
 use support::{ArgumentError, positions::PositionStore, source_output::SourceOutput};
 use tokio_util::sync::CancellationToken;

@@ -49,11 +49,7 @@
 //! `query_association`, `query_parsed_table_name`, `table_detection`, `create_statement`, `explain_plan_output`,
 //! `query_data_locks` and `health_status`. Plans and locks are not available on MariaDB.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use collectors::{
     mysql::DataSource,
@@ -66,6 +62,7 @@ use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use support::{
     ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver, sharding::ClusteringBlock,
 };

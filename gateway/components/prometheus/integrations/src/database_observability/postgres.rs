@@ -46,10 +46,7 @@
 //! `health_status` and, if enabled in `logs`, `error_message`. Error detection requires the server's `log_line_prefix`
 //! to be `%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a`.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use collectors::{
     observability::{
@@ -67,6 +64,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
     ledger::ItemOutcome,
 };
+use parking_lot::Mutex;
 use support::{ArgumentError, ArgumentWarning, receivers::loki::LogsReceiver};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

@@ -1,12 +1,7 @@
 //! Runs database observers: forwards their log entries, labels their targets and exposes their
 //! metrics.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use collectors::observability::{
     CONNECTION_INFO, DatabaseObserver, EventSender, LogLine, ObserverEvent, ProviderInfo,
@@ -23,6 +18,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared, join_all},
 };
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use support::{
     receivers::loki::LogsReceiver,
@@ -104,7 +100,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
 
     /// Returns the scrape targets of all identified servers.
     pub(super) fn targets(&self) -> Vec<Target> {
-        let identities = lock(&self.identities.0);
+        let identities = self.identities.0.lock();
         let known = self.databases.iter().filter_map(|database| {
             let identity = identities.get(&database.instance)?;
             Some(database.labelled(&self.path(database), identity))
@@ -177,8 +173,10 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
                 _ = is_mine.wait_for(|is_mine| !is_mine) => {}
                 () = self.watch(database, outlet, publish) => {}
             }
-            lock(&self.identities.0).remove(&database.instance);
-            lock(&self.failures).retain(|(instance, _), _| *instance != database.instance);
+            self.identities.0.lock().remove(&database.instance);
+            self.failures
+                .lock()
+                .retain(|(instance, _), _| *instance != database.instance);
             publish();
         }
     }
@@ -198,7 +196,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             );
             if let Ok(identity) = identity {
                 let instance = database.instance.clone();
-                let before = lock(&self.identities.0).insert(instance, identity.clone());
+                let before = self.identities.0.lock().insert(instance, identity.clone());
                 if before.as_ref() != Some(&identity) {
                     publish();
                 }
@@ -250,7 +248,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         collector: &'static str,
         error: Option<String>,
     ) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         let key = (database.instance.clone(), collector);
         let changed = match error {
             Some(why) if failures.get(&key) != Some(&why) => {
@@ -329,14 +327,14 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
         self: &Arc<Self>,
         identities: &Arc<ServerIdentities>,
     ) -> Shared<IdentityLookup> {
-        let mut under_way = lock(&self.look);
+        let mut under_way = self.look.lock();
         let running = under_way.as_ref().and_then(WeakShared::upgrade);
         if let Some(look) = running.filter(|look| look.peek().is_none()) {
             return look;
         }
         let (database, identities) = (self.clone(), identities.clone());
         let look = async move {
-            let identity = lock(&identities.0).get(&database.instance).cloned();
+            let identity = identities.0.lock().get(&database.instance).cloned();
             let mut page = Exposition::new();
             database.observer.write(identity.as_ref(), &mut page).await;
             Ok(MetricsEndpoint {
@@ -354,10 +352,6 @@ impl<O: fmt::Debug> fmt::Debug for MonitoredDatabase<O> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.observer.fmt(formatter)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

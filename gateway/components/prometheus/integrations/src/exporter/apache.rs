@@ -21,10 +21,7 @@
 //! The server needs `mod_status`, and `ExtendedStatus On` for request counts. `apache_up` is 0
 //! while the server does not respond.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use collectors::apache;
 use engine::{
@@ -32,6 +29,7 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
+use parking_lot::Mutex;
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use support::{
     ArgumentError,
@@ -152,7 +150,7 @@ impl ApacheSource {
 
     /// Counts a failure, and logs it unless it repeats the previous one. Returns the total.
     fn record_failure(&self, why: Option<String>) -> f64 {
-        let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut past = self.past.lock();
         if let Some(why) = &why {
             past.failures += 1.0;
             if past.said.as_ref() != Some(why) {

@@ -34,7 +34,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -44,6 +44,7 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
@@ -315,7 +316,7 @@ impl BlackboxSource {
     /// Returns the modules, reloading the file if it changed. If it is invalid, the previous
     /// modules stay in use.
     fn modules(&self) -> Arc<ProbeModules> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         let file = &*self.arguments.config_file;
         if !file.is_empty() && written(file) != loaded.written {
             match load(file) {
@@ -334,7 +335,7 @@ impl BlackboxSource {
 
     /// Logs when a probe starts to fail and when it recovers.
     fn log_transition(&self, request: &ProbeRequest, failure: Option<ProbeError>) {
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.failing.lock();
         let key = (request.module.to_owned(), request.target.to_owned());
         let has_changed = match &failure {
             Some(_) => failing.len() < FAILING_MAX && failing.insert(key),

@@ -26,7 +26,7 @@
 use std::{
     collections::{BTreeSet, HashMap},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -42,6 +42,7 @@ use engine::{
     net::dial::sentence,
     telemetry::ScrapeQuery,
 };
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
 use tokio::time::Instant;
@@ -267,7 +268,7 @@ impl MetricsSource for CadvisorSource {
 
 impl CadvisorSource {
     fn engine<T>(&self, action: impl FnOnce(&mut DockerCache) -> T) -> T {
-        action(&mut self.engine.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.engine.lock())
     }
 
     /// Returns the container metadata. On an error, logs it once and returns none, so containers

@@ -41,7 +41,6 @@ mod client;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -51,6 +50,7 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::ScrapeQuery,
 };
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use support::{ArgumentError, ArgumentWarning, response_memory};
@@ -454,7 +454,7 @@ impl MetricsSource for CloudWatchSource {
             ticks.tick().await;
             let mut page = Exposition::new();
             response_memory::scope(self.memory.clone(), self.cloudwatch.collect(&mut page)).await;
-            *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(page);
+            *self.found.lock() = Some(page);
         }
     }
 
@@ -463,7 +463,7 @@ impl MetricsSource for CloudWatchSource {
             response_memory::scope(self.memory.clone(), self.cloudwatch.collect(page)).await;
             return Ok(());
         }
-        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = self.found.lock();
         let found = found
             .as_ref()
             .ok_or("the first CloudWatch query has not finished yet")?;

@@ -22,10 +22,7 @@ mod deltas;
 mod project;
 mod series;
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use cloud::cloud_api::CloudApiClient;
 use deltas::DeltaTotals;
@@ -35,6 +32,7 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use project::MonitoredProject;
 use protos::prometheus::exposition::Exposition;
 use series::MetricsByType;
@@ -160,7 +158,7 @@ impl MetricsSource for GcpSource {
                 }
             }
         }
-        let mut totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = self.totals.lock();
         totals.accumulate(&mut merged, clock::milliseconds());
         for metric in merged.values() {
             metric.expose(page);

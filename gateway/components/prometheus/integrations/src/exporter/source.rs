@@ -1,12 +1,7 @@
 //! The component shared by exporters. It serves the metrics endpoint, merges concurrent scrapes
 //! into one collection, and reports health.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::SystemTime,
-};
+use std::{collections::HashMap, fmt, sync::Arc, time::SystemTime};
 
 use engine::{
     discovery::Target,
@@ -17,6 +12,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},
 };
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use syntax::Object;
 use tokio::time::Instant;
@@ -117,8 +113,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let last = self.shared.last.lock();
-        let Some(last) = last.unwrap_or_else(PoisonError::into_inner).clone() else {
+        let Some(last) = self.shared.last.lock().clone() else {
             return Vec::new();
         };
         let mut shown = Object::default();
@@ -144,8 +139,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
 impl<S: MetricsSource> CollectionCache<S> {
     /// Joins the collection in progress for this query, or starts one.
     fn collection(self: &Arc<Self>, query: &ScrapeQuery, ctx: &ComponentContext) -> Collection {
-        let under_way = self.under_way.lock();
-        let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
+        let mut under_way = self.under_way.lock();
         // Remove collections that have finished or were cancelled.
         under_way.retain(|_, look| look.upgrade().is_some_and(|look| look.peek().is_none()));
         if let Some(look) = under_way.get(query).and_then(WeakShared::upgrade) {
@@ -178,7 +172,7 @@ impl<S: MetricsSource> CollectionCache<S> {
             seconds: begun.elapsed().as_secs_f64(),
             error,
         };
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
+        *self.last.lock() = Some(last);
         result.map(|()| MetricsEndpoint {
             content_type: Exposition::CONTENT_TYPE,
             body: page.finish().into(),

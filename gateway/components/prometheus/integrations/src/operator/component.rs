@@ -1,11 +1,7 @@
 //! The generic operator component, which watches resources of one kind and scrapes the targets they
 //! select.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use engine::{
     cluster::RingKey,
@@ -17,6 +13,7 @@ use kubernetes::{
     references::ReferenceCache,
     watch::{WatchSelector, WatchStatus},
 };
+use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState};
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -89,7 +86,7 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         let resources = reports.iter().map(|report| ("crds", report.debug_info()));
         let targets = self.statuses.debug_info("").into_iter();
         resources
@@ -295,8 +292,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
                 Health::healthy(format!("{resources} resources have {targets} targets"))
             }
         });
-        let reported = self.operator.reports.lock();
-        let mut reported = reported.unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.operator.reports.lock();
         for report in &reports {
             report.log(&reported, M::KIND, ctx.id());
         }

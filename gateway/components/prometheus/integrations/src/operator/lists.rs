@@ -1,10 +1,11 @@
 //! Runs the service discovery configurations of `ScrapeConfig` resources.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use ::kubernetes::watch::{WatchEventCounters, WatchStatus};
 use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
 use engine::{batch::MemoryBudget, discovery::Target};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::response_memory;
 use tokio::task::JoinSet;
@@ -111,8 +112,7 @@ impl DiscoveryTasks {
 
 impl RunningDiscovery {
     fn last(&self) -> DiscoveryResult {
-        let last = self.last.lock();
-        last.unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.lock().clone()
     }
 }
 
@@ -126,7 +126,7 @@ struct DiscoverySink {
 
 impl DiscoverySink {
     fn set(&self, targets: Option<Vec<Target>>, problem: Option<String>) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let targets = targets.or_else(|| last.targets.clone());
         if last.targets != targets || last.problem != problem {
             *last = DiscoveryResult { targets, problem };

@@ -4,11 +4,9 @@
 //! members know that, so a returning node pauses until it has their reports. Times are Unix
 //! milliseconds.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use wal::{PersistentCounter, Wal};
 
@@ -69,12 +67,12 @@ impl Presence {
     }
 
     pub(super) fn set_delay(&self, delay: i64) {
-        self.lock().absence_max = delay.max(FAILURE_DETECTION);
+        self.state.lock().absence_max = delay.max(FAILURE_DETECTION);
     }
 
     /// Whether this node must neither use nor export its groups until [`Presence::evaluate`] allows it.
     pub(super) fn is_paused(&self, now: i64) -> bool {
-        self.needs_reports(&self.lock(), now)
+        self.needs_reports(&self.state.lock(), now)
     }
 
     /// Groups and input from before this time are outdated, because another node has restarted their
@@ -85,7 +83,7 @@ impl Presence {
 
     /// Records that this node owns its groups in a cluster of this size.
     pub(super) fn record_heartbeat(&self, members: usize, now: i64) {
-        let state = self.lock();
+        let state = self.state.lock();
         if !self.needs_reports(&state, now) {
             set_counter(&self.members, members as i64);
             set_counter(&self.heartbeat, if members > 1 { now } else { 0 });
@@ -94,7 +92,7 @@ impl Presence {
 
     /// After a complete handoff, the remaining input is valid however late it is forwarded.
     pub(super) fn record_handoff(&self, now: i64) {
-        let state = self.lock();
+        let state = self.state.lock();
         if !self.needs_reports(&state, now) {
             set_counter(&self.heartbeat, 0);
         }
@@ -102,7 +100,7 @@ impl Presence {
 
     /// Records that this node emits outputs under a ring of these members, sorted by name.
     pub(super) fn record_aggregation(&self, members: &[String], now: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let previous = self.aggregated_at.get().cast_signed();
         state
             .replaced_at
@@ -116,7 +114,7 @@ impl Presence {
     }
 
     pub(super) fn report_to(&self, member: &str, now: i64) -> PresenceReport {
-        let state = self.lock();
+        let state = self.state.lock();
         let replaced_at = state.replaced_at.get(member).copied();
         PresenceReport {
             awaited_members: self
@@ -129,7 +127,7 @@ impl Presence {
     /// Ends the pause if the responses of the ring's other members allow it. `None` is a member that
     /// did not respond.
     pub(super) fn evaluate(&self, responses: &[Option<PresenceReport>], is_member: bool, now: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let reports = || responses.iter().flatten();
         let present = reports().count() + 1;
         let previous_members = self.members.get() as usize;
@@ -157,7 +155,7 @@ impl Presence {
 
     /// Ends the pause of a node that no longer aggregates in a cluster.
     pub(super) fn resume_alone(&self, now: i64) {
-        self.resume(&mut self.lock(), false, now);
+        self.resume(&mut self.state.lock(), false, now);
         self.record_heartbeat(1, now);
     }
 
@@ -180,10 +178,6 @@ impl Presence {
     fn absent_since(&self, state: &PresenceState, now: i64) -> Option<i64> {
         let heartbeat = self.heartbeat.get().cast_signed();
         Some(heartbeat + state.absence_max).filter(|since| heartbeat > 0 && now > *since)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PresenceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use engine::{
     delivery::Intake,
     graph::{ComponentError, ErrorContext},
 };
+use parking_lot::{Mutex, MutexGuard};
 use protos::prometheus::Written;
 use support::clock;
 use tokio::{
@@ -64,7 +65,7 @@ impl TenantStores {
     }
 
     fn slots(&self) -> MutexGuard<'_, HashMap<Tenant, StoreSlot>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

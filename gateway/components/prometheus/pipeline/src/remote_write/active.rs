@@ -1,10 +1,8 @@
 //! Estimates the number of active series with HyperLogLog, which needs no memory per series.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicU8, Ordering},
-};
+use std::sync::atomic::{AtomicU8, Ordering};
 
+use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 /// The hash bits that select one of 16,384 registers, for an error of 0.8%.
@@ -54,7 +52,7 @@ impl ActiveSeries {
 
     /// Starts a new window if the current one has ended. Concurrent samples may go to either.
     fn turn(&self) {
-        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.since.lock();
         if since.elapsed() < WINDOW {
             return;
         }

@@ -1,10 +1,7 @@
 //! Sends one remote write request in the version that the endpoint supports, and classifies the
 //! response.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use engine::{
@@ -24,6 +21,7 @@ use engine::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use protos::prometheus::{Parts, SeriesWriter, Translator, Version, Written, metadata, series};
 use support::blocks::{
     http_client::{HttpClient, RequestError},
@@ -204,8 +202,8 @@ impl RemoteWriteBackend {
         }
     }
 
-    fn fallback(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
+    fn fallback(&self) -> parking_lot::MutexGuard<'_, Option<Instant>> {
+        self.fallback.lock()
     }
 
     /// The version to try first.

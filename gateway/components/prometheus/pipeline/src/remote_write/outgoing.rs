@@ -5,7 +5,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -15,6 +14,7 @@ use engine::{
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
 };
+use parking_lot::Mutex;
 use protos::{
     Fields,
     prometheus::{
@@ -305,10 +305,7 @@ impl SeriesEncoder {
             return (!self.passes(received)).then(|| metadata(received.body()).collect());
         }
         let now = Instant::now();
-        let mut described = self
-            .described
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut described = self.described.lock();
         if described.len() > FAMILIES_MAX {
             described.clear();
         }

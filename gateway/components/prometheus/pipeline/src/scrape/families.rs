@@ -2,9 +2,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use protos::prometheus::{
     Families, LabelSet, Metadata, MetricKind, SeriesWriter,
     exposition::{Entry, Text},
@@ -22,7 +23,7 @@ impl MetadataInterner {
             .iter()
             .map(|(name, family)| xxh64(family.help.as_bytes(), xxh64(name.as_bytes(), 0)));
         let hash = hashes.fold(0, u64::wrapping_add);
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         let same = held.get(&hash).and_then(Weak::upgrade);
         same.filter(|same| same == families).unwrap_or_else(|| {
             if held.len() == held.capacity() {
@@ -162,6 +163,6 @@ mod tests {
         for number in 0..1000 {
             known(&format!("a{number}"), MetricKind::Gauge).share(&interner);
         }
-        assert!(interner.0.lock().unwrap().len() < 10);
+        assert!(interner.0.lock().len() < 10);
     }
 }

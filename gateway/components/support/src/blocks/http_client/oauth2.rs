@@ -1,18 +1,14 @@
 //! The `oauth2` block: fetches a token with the client credentials grant (RFC 6749, section 4.4)
 //! and caches it until it expires.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use engine::net::client::{BackendResponse, PooledClient, USER_AGENT};
 use http::{HeaderValue, Request, Uri, header};
 use http_body_util::Full;
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use syntax::Secret;
 use tokio::time::Instant;
@@ -212,7 +208,7 @@ impl OAuth2TokenSource {
         let since = Instant::now();
         let lifetime = given.lifetime();
         let authorization = given.authorization();
-        *lock(&self.cached) = Some(CachedToken {
+        *self.cached.lock() = Some(CachedToken {
             authorization: authorization.clone(),
             since,
             until: since + lifetime - RENEWAL_MARGIN.min(lifetime / 2),
@@ -222,12 +218,12 @@ impl OAuth2TokenSource {
 
     /// Discards a rejected token. Returns true if it was old enough for a new one to help.
     pub(super) fn forget(&self) -> bool {
-        let cached = lock(&self.cached).take();
+        let cached = self.cached.lock().take();
         cached.is_some_and(|cached| cached.since.elapsed() > MIN_AGE_FOR_RETRY)
     }
 
     fn cached(&self) -> Option<Secret> {
-        let cached = lock(&self.cached);
+        let cached = self.cached.lock();
         let cached = cached
             .as_ref()
             .filter(|cached| Instant::now() < cached.until)?;
@@ -237,7 +233,7 @@ impl OAuth2TokenSource {
     /// Requests a token, detecting which authentication style the server accepts.
     async fn request_token(&self) -> Result<TokenResponse, TokenError> {
         let secret = self.secret.read().await?;
-        let known = *lock(&self.style);
+        let known = *self.style.lock();
         let first = known.unwrap_or(ClientAuthMethod::Header);
         let mut given = self.post(&secret, first).await;
         let mut style = first;
@@ -246,8 +242,8 @@ impl OAuth2TokenSource {
             given = self.post(&secret, style).await;
         }
         match &given {
-            Ok(_) => *lock(&self.style) = Some(style),
-            Err(error) if error.is_response() => *lock(&self.style) = None,
+            Ok(_) => *self.style.lock() = Some(style),
+            Err(error) if error.is_response() => *self.style.lock() = None,
             // Without a response, nothing is known about the style.
             Err(_) => {}
         }
@@ -367,10 +363,6 @@ impl TokenResponse {
         };
         Secret::new(format!("{word} {}", self.access_token))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn encode(text: &str) -> String {

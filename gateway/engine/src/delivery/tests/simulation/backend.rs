@@ -4,12 +4,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use parking_lot::{Mutex, MutexGuard};
 use protos::{
     Signal, Span, loki,
     otlp::{ExportTraceServiceRequest, Message, trace::v1 as trace},
@@ -246,8 +246,7 @@ impl ModelBackend {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, BackendState> {
-        // The requests are printed after a failure, which may have poisoned the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// A backend with the same permanent rules and no data.

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::backend::BackendProtocol;
@@ -62,7 +63,7 @@ impl FanOut {
         let tenant = batch.context.tenant.clone();
         let before = self.missed_items(&tenant);
         intake.submit(self, batch).await?;
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         let now = Instant::now();
         history.committed.extend(ids.iter().map(|id| (*id, now)));
         for (index, after) in self.missed_items(&tenant).into_iter().enumerate() {

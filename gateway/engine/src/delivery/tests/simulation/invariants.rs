@@ -15,7 +15,7 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
     let dead_letters = gateway.dead_letters(index).await;
     let stored_at = gateway.destinations[index].0.state().stored.clone();
     let stored: BTreeSet<u32> = stored_at.keys().copied().collect();
-    let history = gateway.history.lock().unwrap();
+    let history = gateway.history.lock();
     let missed = history.missed.get(&index).cloned().unwrap_or_default();
     let context = format!("destination {index}: {totals:?}");
 

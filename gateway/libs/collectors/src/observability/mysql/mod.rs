@@ -10,13 +10,10 @@ mod schema;
 mod setup;
 mod statements;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 
 use super::{
@@ -256,7 +253,7 @@ impl DatabaseObserver for ObservedServer {
 
 impl MetricState {
     fn write(&self, page: &mut ExpositionWriter<'_>) {
-        for (name, is_on) in &*lock(&self.consumers) {
+        for (name, is_on) in &*self.consumers.lock() {
             page.gauge(
                 "database_observability_setup_consumers_enabled",
                 "Whether the performance schema consumer is enabled.",
@@ -264,7 +261,7 @@ impl MetricState {
                 f64::from(u8::from(*is_on)),
             );
         }
-        for ((digest, schema), picoseconds) in &*lock(&self.waits) {
+        for ((digest, schema), picoseconds) in &*self.waits.lock() {
             page.counter(
                 "database_observability_wait_event_seconds_total",
                 "Time that statements spent in wait events, in seconds.",
@@ -276,7 +273,7 @@ impl MetricState {
 
     /// Adds to a statement's wait time.
     fn add_wait_time(&self, digest: &str, schema: &str, picoseconds: u64) {
-        let mut waits = lock(&self.waits);
+        let mut waits = self.waits.lock();
         let key = (digest.to_owned(), schema.to_owned());
         if waits.len() < COUNTED || waits.contains_key(&key) {
             *waits.entry(key).or_default() += picoseconds;
@@ -301,8 +298,4 @@ fn name(name: &str) -> String {
 /// Formats picoseconds as milliseconds for a log line.
 fn milliseconds(picoseconds: u64) -> String {
     format!("{:.6}ms", picoseconds as f64 / 1e9)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{DatabaseCollector, EventSender, SqlRowReader},
-    MetricState, Server, lock, text,
+    MetricState, Server, text,
 };
 use crate::observability::ObserveError;
 
@@ -29,7 +29,7 @@ impl DatabaseCollector for SetupConsumers<'_> {
             let mut fields = SqlRowReader::of(row);
             (fields.text(), fields.flag())
         });
-        *lock(&self.seen.consumers) = consumers.collect();
+        *self.seen.consumers.lock() = consumers.collect();
         Ok(())
     }
 }

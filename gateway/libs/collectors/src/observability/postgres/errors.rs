@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        LazyLock, Mutex,
+        LazyLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -14,12 +14,10 @@ use jiff::{
     civil::DateTime,
     tz::{Offset, TimeZone},
 };
+use parking_lot::Mutex;
 use regex::Regex;
 
-use super::{
-    failures::{ErrorAssembler, LoggedError},
-    lock,
-};
+use super::failures::{ErrorAssembler, LoggedError};
 use crate::page::ExpositionWriter;
 
 /// Maximum number of error series.
@@ -114,7 +112,7 @@ impl ErrorCounts {
     /// Sets the users to exclude and the time zone of the log.
     pub(super) fn know(&self, excluded_users: Vec<String>, zone: &str) {
         let zone = TimeZone::get(zone).ok();
-        *lock(&self.who) = ServerSettings {
+        *self.who.lock() = ServerSettings {
             excluded_users,
             zone,
         };
@@ -155,7 +153,7 @@ impl ErrorCounts {
             _ => return other,
         }
         let user = before.rsplit(':').next().unwrap_or_default().trim();
-        let who = lock(&self.who);
+        let who = self.who.lock();
         let is_excluded = who.excluded_users.iter().any(|excluded| excluded == user)
             || self
                 .excluded_databases
@@ -179,8 +177,8 @@ impl ErrorCounts {
 
     /// Counts errors and associates them with their statements.
     pub fn count(&self, seen: &[ParsedLogLine]) {
-        let mut counts = lock(&self.counts);
-        let mut failures = lock(&self.failures);
+        let mut counts = self.counts.lock();
+        let mut failures = self.failures.lock();
         for seen in seen {
             match seen {
                 ParsedLogLine::Unreadable => {
@@ -202,7 +200,7 @@ impl ErrorCounts {
     }
 
     pub(super) fn write(&self, page: &mut ExpositionWriter<'_>) {
-        for (kind, count) in &*lock(&self.counts) {
+        for (kind, count) in &*self.counts.lock() {
             let labels = [
                 ("severity", &*kind.severity),
                 ("sqlstate", &kind.code),
@@ -331,7 +329,7 @@ mod tests {
             errors.count(&seen);
         };
         let told = || {
-            let lines = lock(&errors.failures).take().into_iter();
+            let lines = errors.failures.lock().take().into_iter();
             lines.map(|line| line.text).collect::<Vec<_>>()
         };
         let text = |statement: &str| {

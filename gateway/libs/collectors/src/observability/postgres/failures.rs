@@ -8,7 +8,6 @@ use super::{
         DatabaseCollector, EventSender, LogLine, fingerprint::fingerprint, text::LogfmtBuilder,
     },
     errors::{ErrorCounts, ErrorLabels},
-    lock,
 };
 use crate::observability::ObserveError;
 
@@ -129,7 +128,7 @@ impl DatabaseCollector for ErrorLogCollector {
     }
 
     async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
-        let lines = lock(&self.0.failures).take();
+        let lines = self.0.failures.lock().take();
         teller.send_lines(lines).await;
         Ok(())
     }

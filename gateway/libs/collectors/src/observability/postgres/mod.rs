@@ -12,11 +12,12 @@ mod waits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 
 use super::{
@@ -273,8 +274,4 @@ impl Exclusions<'_> {
 fn single(rows: &ResultSet) -> &str {
     let value = rows.rows.first().and_then(|row| row.first()?.as_deref());
     value.unwrap_or_default()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,7 +14,7 @@ use super::{
         table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
         text::LogfmtBuilder,
     },
-    Exclusions, Server, Tables, lock,
+    Exclusions, Server, Tables,
 };
 use crate::{
     observability::ObserveError,
@@ -80,7 +80,9 @@ impl<'o> SchemaCollector<'o> {
             text: about(database, place).finish(),
         });
         teller.send_lines(detected.collect()).await;
-        lock(&self.tables).insert(database.to_owned(), places.clone());
+        self.tables
+            .lock()
+            .insert(database.to_owned(), places.clone());
 
         let due = |place: &&TableName| self.told.is_due(&key(database, place));
         let due: Vec<TableName> = places.iter().filter(due).cloned().collect();
@@ -124,7 +126,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
                 failed.push(ObserveError::within(database, why));
             }
         }
-        let mut tables = lock(&self.tables);
+        let mut tables = self.tables.lock();
         tables.retain(|database, _| databases.contains(database));
         let is_there = |key: &str| {
             let mut parts = key.splitn(3, '\0').map(str::to_owned);

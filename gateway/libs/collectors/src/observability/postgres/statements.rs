@@ -10,7 +10,7 @@ use super::{
         statement::{TableName, bare, tables},
         text::LogfmtBuilder,
     },
-    Exclusions, Server, Tables, lock,
+    Exclusions, Server, Tables,
 };
 use crate::observability::ObserveError;
 
@@ -46,7 +46,7 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
             self.limit,
         );
         let rows = self.server.run_query(|_| query).await?;
-        let tables = self.tables.as_ref().map(|tables| lock(tables).clone());
+        let tables = self.tables.as_ref().map(|tables| tables.lock().clone());
         let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
         let mut lines = Vec::new();
         for row in &rows.rows {

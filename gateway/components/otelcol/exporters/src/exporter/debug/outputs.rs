@@ -4,8 +4,9 @@ use std::{
     fs::File,
     io::{self, Write},
     path::PathBuf,
-    sync::{Mutex, PoisonError},
 };
+
+use parking_lot::Mutex;
 
 /// Writing to an output failed.
 #[derive(Debug, thiserror::Error)]
@@ -44,8 +45,7 @@ impl DebugOutputs {
     /// Writes a line to every output.
     pub(super) fn write(&self, text: &str) -> Result<(), WriteError> {
         let text = format!("{text}\n");
-        // A panic cannot leave an output in an inconsistent state.
-        let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outputs = self.0.lock();
         let mut fault = Ok(());
         for output in outputs.iter_mut() {
             if let Err(error) = output.write(text.as_bytes()) {

@@ -1,11 +1,9 @@
 //! Samples debug messages.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use engine::batch::Signal;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The sampling window.
@@ -37,8 +35,7 @@ impl LogSampler {
     /// Whether to write the next message. Summaries and contents are sampled separately per signal.
     pub(super) fn allows(&self, signal: Signal, is_content: bool) -> bool {
         let row = signal as usize;
-        // A panic cannot leave a count in an inconsistent state.
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.kinds.lock();
         let window = &mut kinds[row * 2 + usize::from(is_content)];
         let now = Instant::now();
         if window

@@ -1,12 +1,9 @@
 //! Per-series state kept between requests.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use engine::batch::Tenant;
+use parking_lot::Mutex;
 use protos::prometheus::from_otlp::SeriesState;
 use tokio::time::Instant;
 use xxhash_rust::xxh64::xxh64;
@@ -71,9 +68,13 @@ impl SeriesCache {
     pub(super) fn forget(&self) {
         let now = Instant::now();
         if let Some(starts) = &self.starts {
-            lock(starts).retain(|_, (_, seen)| now.duration_since(*seen) <= FORGET_AFTER);
+            starts
+                .lock()
+                .retain(|_, (_, seen)| now.duration_since(*seen) <= FORGET_AFTER);
         }
-        lock(&self.described).retain(|_, at| now.duration_since(*at) < INFO_INTERVAL);
+        self.described
+            .lock()
+            .retain(|_, at| now.duration_since(*at) < INFO_INTERVAL);
     }
 }
 
@@ -84,7 +85,7 @@ impl SeriesState for CacheTransaction<'_> {
         };
         let hash = xxh64(labels, self.seed);
         let known = self.begun.insert(hash, start);
-        let known = known.or_else(|| lock(starts).get(&hash).map(|(before, _)| *before));
+        let known = known.or_else(|| starts.lock().get(&hash).map(|(before, _)| *before));
         known.map_or(start >= self.cache.began, |before| start > before)
     }
 
@@ -94,7 +95,7 @@ impl SeriesState for CacheTransaction<'_> {
 
     fn is_due(&mut self, labels: &[u8]) -> bool {
         let hash = xxh64(labels, self.seed);
-        let mut described = lock(&self.cache.described);
+        let mut described = self.cache.described.lock();
         match described.get(&hash) {
             Some(last) if self.now.saturating_duration_since(*last) < INFO_INTERVAL => false,
             None if described.len() >= SERIES_MAX => true,
@@ -114,7 +115,7 @@ impl CacheTransaction<'_> {
         let Some(starts) = &self.cache.starts else {
             return;
         };
-        let mut known = lock(starts);
+        let mut known = starts.lock();
         for (hash, start) in self.begun.drain() {
             if known.len() < SERIES_MAX || known.contains_key(&hash) {
                 known.insert(hash, (start, self.now));
@@ -128,18 +129,13 @@ impl Drop for CacheTransaction<'_> {
         if self.described.is_empty() {
             return;
         }
-        let mut described = lock(&self.cache.described);
+        let mut described = self.cache.described.lock();
         for hash in &self.described {
             if described.get(hash) == Some(&self.now) {
                 described.remove(hash);
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave the locked data inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -163,7 +159,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(2)).await;
         cache.forget();
         let starts = cache.starts.as_ref().unwrap();
-        assert_eq!(lock(starts).len(), 1);
+        assert_eq!(starts.lock().len(), 1);
         assert!(
             !SeriesCache::new(false, 0)
                 .begin(&Tenant::default())
@@ -189,7 +185,7 @@ mod tests {
         tokio::time::advance(INFO_INTERVAL).await;
         assert!(cache.begin(&Tenant::default()).is_due(b"a"));
         cache.forget();
-        assert!(lock(&cache.described).is_empty());
+        assert!(cache.described.lock().is_empty());
     }
 
     #[test]

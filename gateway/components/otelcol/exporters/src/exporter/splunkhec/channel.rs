@@ -1,16 +1,13 @@
 //! Channels, on which Splunk reports that it has indexed a request.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, Uri};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
 use support::blocks::user;
@@ -74,11 +71,7 @@ impl ChannelPool {
     }
 
     pub(super) fn acquire(&self, client: &PostClient) -> Result<AckChannel, DeliveryVerdict> {
-        let idle = self
-            .idle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop();
+        let idle = self.idle.lock().pop();
         let (id, mut headers) = (idle.unwrap_or_else(Uuid::new_v4), client.headers.clone());
         let value = HeaderValue::from_str(&id.to_string()).map_err(busy)?;
         headers.entry("x-splunk-request-channel").or_insert(value);
@@ -106,10 +99,7 @@ impl ChannelPool {
             }
         };
         if timeout(self.ack_timeout, polling).await.is_ok() {
-            self.idle
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(channel.id);
+            self.idle.lock().push(channel.id);
             return;
         }
         let cause = match &last_poll {

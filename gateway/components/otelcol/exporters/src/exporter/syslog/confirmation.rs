@@ -4,12 +4,9 @@
 //! load balancer without a live server also closes it, but on its own schedule: at once, or when its
 //! connection attempts have failed.
 
-use std::{
-    io,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{io, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::{Instant, timeout},
@@ -47,7 +44,7 @@ impl CloseObserver {
         round_trip: Duration,
         wait_max: Duration,
     ) -> io::Result<()> {
-        let history = *self.lock();
+        let history = *self.0.lock();
         let written_at = Instant::now();
         let hold = history.late_close.map_or(HOLD_MIN, |age| age * 3 / 2) + round_trip;
         if let Ok(closed) = timeout(hold, wait_for_close(&mut stream)).await {
@@ -70,7 +67,7 @@ impl CloseObserver {
             Err(_) => return Ok(()),
         }
 
-        let mut current = self.lock();
+        let mut current = self.0.lock();
         current.has_closed = true;
         if shutdown_at.elapsed() <= PROMPT_CLOSE_MAX + round_trip {
             current.prompt_closes += 1;
@@ -85,10 +82,6 @@ impl CloseObserver {
             ));
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PeerHistory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

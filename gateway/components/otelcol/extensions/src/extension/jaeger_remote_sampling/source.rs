@@ -1,6 +1,6 @@
 //! Loads strategies from inline content, a file or URL, or a remote server.
 
-use std::{collections::HashMap, future::pending, sync::Mutex, time::Duration};
+use std::{collections::HashMap, future::pending, time::Duration};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use engine::{
 };
 use http::{HeaderMap, StatusCode, Uri, uri::PathAndQuery};
 use otelcol_exporters::exporter::otlp::{GrpcBackend, GrpcClientBlock};
+use parking_lot::Mutex;
 use prost::Message;
 use support::blocks::{
     http_client::{HttpClient, HttpClientArguments, url},
@@ -194,7 +195,7 @@ impl RemoteStrategyClient {
     }
 
     fn cached(&self, service: &str) -> Option<SamplingStrategy> {
-        let cached = self.cached.lock().ok()?;
+        let cached = self.cached.lock();
         let (since, strategy) = cached.get(service)?;
         (since.elapsed() < self.cache_ttl).then(|| strategy.clone())
     }
@@ -203,9 +204,7 @@ impl RemoteStrategyClient {
         if self.cache_ttl.is_zero() {
             return;
         }
-        let Ok(mut cached) = self.cached.lock() else {
-            return;
-        };
+        let mut cached = self.cached.lock();
         if cached.len() >= CACHE_ENTRIES_MAX {
             cached.retain(|_, (since, _)| since.elapsed() < self.cache_ttl);
         }

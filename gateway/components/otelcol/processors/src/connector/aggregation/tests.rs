@@ -114,7 +114,7 @@ impl Consumer for RecordingOutput {
                 .collect();
             let (tenant, headers) = (&batch.context.tenant, headers.join(","));
             let taken = format!("{tenant}|{headers}|{}={count}", metric.name);
-            self.taken.lock().unwrap().push(taken);
+            self.taken.lock().push(taken);
             Ok(StagedWrites::nothing())
         })
     }
@@ -123,7 +123,7 @@ impl Consumer for RecordingOutput {
 impl RecordingOutput {
     /// Returns the batches received since the last call, sorted by tenant.
     fn taken(&self) -> Vec<String> {
-        let mut taken = mem::take(&mut *self.taken.lock().unwrap());
+        let mut taken = mem::take(&mut *self.taken.lock());
         taken.sort();
         taken
     }
@@ -308,7 +308,7 @@ async fn reload_loses_no_metrics() {
     let after = fixture.instance_with("new", Duration::ZERO);
     after.count("", &[]).await;
     // The notification may be left over from an earlier batch.
-    while fixture.output.taken.lock().unwrap().is_empty() {
+    while fixture.output.taken.lock().is_empty() {
         fixture.output.came.notified().await;
     }
     after.stop().await;

@@ -5,11 +5,7 @@
 //!
 //! Baselines from other cluster members are stored as they arrived, in a field that OTLP does not use.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -17,6 +13,7 @@ use engine::{
     delivery::{body_of, record_of},
     graph::{ComponentContext, ComponentError},
 };
+use parking_lot::Mutex;
 use protos::{DeltaState, ExpiringState, Fields, FirstPointPolicy, LatestPoints, MovableState};
 use support::clock;
 use tokio::{
@@ -24,8 +21,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-
-use super::super::series::lock;
 
 /// How often a journal is compacted.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -87,14 +82,14 @@ impl TenantJournals {
         tenant: &Tenant,
         deltas: &Arc<Mutex<DeltaState>>,
     ) -> Result<CumulativeJournal, Refusal> {
-        let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
+        let place = self.0.lock().entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
             let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (mut latest, _) = journal.read().await?;
             latest.forget(journal.stale_before.get());
             let encoded = latest.encode();
 
-            let mut deltas = lock(deltas);
+            let mut deltas = deltas.lock();
             deltas.convert(&encoded, FirstPointPolicy::Dropped, |_| true);
             deltas.import(&encoded).map_err(|error| error.to_string())?;
             deltas.clear_ring_keys();
@@ -109,7 +104,7 @@ impl TenantJournals {
     /// Keeps a restart from loading the values that are stored so far, because some of them are
     /// moving to another node. The series that stay are stored again with their next data point.
     pub(super) fn mark_stale(&self, tenant: &Tenant) {
-        if let Some(journal) = lock(&self.0).get(tenant).and_then(|cell| cell.get()) {
+        if let Some(journal) = self.0.lock().get(tenant).and_then(|cell| cell.get()) {
             let stale_before = &journal.stale_before;
             stale_before.add(clock::nanoseconds().saturating_sub(stale_before.get()));
         }
@@ -127,7 +122,7 @@ impl TenantJournals {
             .await
             .is_some()
         {
-            let all: Vec<_> = lock(&self.0).values().cloned().collect();
+            let all: Vec<_> = self.0.lock().values().cloned().collect();
             for journal in all.iter().filter_map(|place| place.get()) {
                 let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);

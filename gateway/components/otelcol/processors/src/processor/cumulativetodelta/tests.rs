@@ -50,7 +50,7 @@ impl Fixture {
     async fn send(&self, batch: Batch) -> Result<String, Refusal> {
         let intake = Intake::new(&self.ctx);
         intake.submit(&self.component, batch).await?;
-        Ok(self.output.taken.lock().unwrap().drain(..).collect())
+        Ok(self.output.taken.lock().drain(..).collect())
     }
 }
 

@@ -25,7 +25,7 @@ async fn deltas_are_accumulated() {
         };
         let staged = to.consume(metrics(points.iter().map(increment).collect()));
         staged.await?.effects.happen();
-        Ok::<String, Refusal>(output.taken.lock().unwrap().drain(..).collect())
+        Ok::<String, Refusal>(output.taken.lock().drain(..).collect())
     };
     let first = component("max_streams = 1");
     assert_eq!(send(&first, &[("a", 3, 1)]).await.unwrap(), "a{}=3@1");
@@ -53,14 +53,14 @@ async fn deltas_are_accumulated() {
     let mut returned = metrics(vec![sum("a", DELTA, true, vec![point(&[], 1, 9)])]);
     returned.context.takeover.stale_before = u64::MAX;
     second.consume(returned).await.unwrap();
-    assert_eq!(output.taken.lock().unwrap().remove(0), "a{}=1@9");
+    assert_eq!(output.taken.lock().remove(0), "a{}=1@9");
     // Other metrics pass through unchanged.
     let others = metrics(vec![
         sum("total", CUMULATIVE, true, vec![point(&[], 3, 1)]),
         gauge("now", vec![point(&[], 5, 1)]),
     ]);
     second.consume(others).await.unwrap();
-    let taken = output.taken.lock().unwrap().concat();
+    let taken = output.taken.lock().concat();
     assert_eq!(taken, "total{}=3@1 now{}=5@1");
 }
 

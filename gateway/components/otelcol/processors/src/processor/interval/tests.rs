@@ -55,7 +55,7 @@ impl Fixture {
     /// Waits for output and returns everything received since the last call.
     async fn arrived(&self) -> Vec<String> {
         loop {
-            let taken = std::mem::take(&mut *self.output.taken.lock().unwrap());
+            let taken = std::mem::take(&mut *self.output.taken.lock());
             if !taken.is_empty() {
                 return taken;
             }
@@ -105,7 +105,7 @@ async fn forwards_latest_points_across_restart() {
     // The output is full on shutdown, so the data stays in the WAL.
     output.is_full.store(true, Ordering::Relaxed);
     fixture.end().await;
-    assert!(output.taken.lock().unwrap().is_empty());
+    assert!(output.taken.lock().is_empty());
     output.is_full.store(false, Ordering::Relaxed);
     let fixture = Fixture::run(&services, &output, "500ms");
     fixture
@@ -159,7 +159,7 @@ async fn last_point_before_a_counter_reset_is_forwarded() {
     }
     fixture.end().await;
 
-    let forwarded = output.taken.lock().unwrap().concat();
+    let forwarded = output.taken.lock().concat();
     assert_eq!(forwarded, "total{}=200@3 total{}=2@6 now{}=2@6");
 }
 
@@ -191,8 +191,5 @@ async fn batch_that_is_too_large_for_the_output_is_split() {
         sleep(Duration::from_millis(20)).await;
     }
     fixture.end().await;
-    assert_eq!(
-        *output.taken.lock().unwrap(),
-        ["a{}=1@1", "b{}=1@1", "c{}=1@1"]
-    );
+    assert_eq!(*output.taken.lock(), ["a{}=1@1", "b{}=1@1", "c{}=1@1"]);
 }

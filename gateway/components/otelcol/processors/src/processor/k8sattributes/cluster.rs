@@ -6,7 +6,7 @@
 
 use std::{
     collections::HashSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use engine::graph::ComponentError;
@@ -28,6 +28,7 @@ use kubernetes::{
     pod_object::PodObject,
     watch::{self, EventHandler, WatchSelector, WatchStatus, WatchedResource, is_refused},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 
 use super::{
@@ -68,7 +69,7 @@ struct WatchTasks {
 impl ClusterCache {
     /// Returns the existing cache for this scope, or creates one.
     pub(super) fn shared(watch_scope: &WatchScope) -> Arc<Self> {
-        let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clusters = CLUSTERS.lock();
         clusters.retain(|cluster| cluster.strong_count() > 0);
         let mut known = clusters.iter().filter_map(Weak::upgrade);
         if let Some(cluster) = known.find(|cluster| cluster.watch_scope == *watch_scope) {
@@ -158,7 +159,7 @@ impl ClusterCache {
     }
 
     fn work(&self) -> MutexGuard<'_, WatchTasks> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+        self.work.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 use std::{
     cell::LazyCell,
     collections::{HashMap, HashSet, VecDeque},
-    sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use regex::Regex;
 use tokio::{sync::watch, time::Instant};
 
@@ -170,10 +171,10 @@ impl PodTable {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, PodIndex> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.known.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, PodIndex> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+        self.known.write()
     }
 }

@@ -16,7 +16,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// Records the start time in seconds and the value of each sum.
 #[derive(Default)]
-struct RecordingOutput(std::sync::Mutex<Vec<(u64, f64)>>);
+struct RecordingOutput(parking_lot::Mutex<Vec<(u64, f64)>>);
 
 impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
@@ -28,10 +28,7 @@ impl Consumer for RecordingOutput {
         for metric in scopes.flat_map(Scope::entries).map(Metric::new) {
             for point in metric.points().filter(|_| metric.is_monotonic()) {
                 let start = point.start_time_unix_nano() / SECOND;
-                self.0
-                    .lock()
-                    .unwrap()
-                    .push((start, point.number().unwrap()));
+                self.0.lock().push((start, point.number().unwrap()));
             }
         }
         Box::pin(async { Ok(StagedWrites::nothing()) })
@@ -54,7 +51,7 @@ async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
         ]);
         component.consume(batch).await.unwrap();
     }
-    std::mem::take(&mut *output.0.lock().unwrap())
+    std::mem::take(&mut *output.0.lock())
 }
 
 #[tokio::test]

@@ -1,9 +1,6 @@
 //! Moves series state to the new owners of the keys by which their source is sharded.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use engine::{
     batch::{BatchContext, BatchRouting, Refusal, Tenant, offload},
@@ -11,9 +8,10 @@ use engine::{
     graph::ComponentContext,
 };
 use futures::{StreamExt, future::join_all, stream};
+use parking_lot::Mutex;
 use protos::{KeyedSeries, MovableState};
 
-use super::{TenantStates, lock};
+use super::TenantStates;
 
 /// The number of tenants that are exported concurrently, so that small imports share an fsync.
 const TENANTS_AT_ONCE: usize = 16;
@@ -47,7 +45,7 @@ pub(in crate::processor) async fn import<S: MovableState + Send + 'static>(
     chunk: StateChunk,
 ) -> Result<(), Refusal> {
     let refusal = |cause| Refusal::unavailable("peer", format!("invalid series state: {cause}"));
-    offload(chunk.body.len(), move || lock(&state).import(&chunk.body))
+    offload(chunk.body.len(), move || state.lock().import(&chunk.body))
         .await
         .map_err(|error| refusal(error.to_string()))?
         .map_err(|error| refusal(error.to_string()))
@@ -60,7 +58,7 @@ pub(in crate::processor) async fn export<S: MovableState + Send + 'static>(
     export: &StateExport,
     on_release: impl Fn(&Tenant),
 ) {
-    let tenants: Vec<_> = lock(&states.0).keys().cloned().collect();
+    let tenants: Vec<_> = states.0.lock().keys().cloned().collect();
     let on_release = &on_release;
     let export_tenant = |tenant: Tenant| async move {
         let state = states.of(&tenant);
@@ -86,7 +84,7 @@ async fn group_by_new_owner<S: MovableState + Send + 'static>(
 ) -> HashMap<String, Vec<KeyedSeries>> {
     let grouped = offload(usize::MAX, move || {
         let new_owner = |key| export.new_owner(RingKey::from_hash(key));
-        let moved = lock(&state).select_series(|key| new_owner(key).is_some());
+        let moved = state.lock().select_series(|key| new_owner(key).is_some());
 
         let mut by_owner = HashMap::<_, Vec<_>>::new();
         for series in moved {
@@ -107,14 +105,14 @@ async fn send_series<S: MovableState>(
     owner: &str,
 ) {
     while !remaining.is_empty() {
-        let (count, body) = encode_chunk(&*lock(state), remaining);
+        let (count, body) = encode_chunk(&*state.lock(), remaining);
         let chunk = StateChunk::new(tenant.clone(), body.into());
         if export.send(owner, chunk).await == Err(TransferError::RingChanged) {
             return;
         }
 
         // After any other error the owner continues without this state, which makes it stale.
-        lock(state).remove(&remaining[..count]);
+        state.lock().remove(&remaining[..count]);
         remaining = &remaining[count..];
     }
 }

@@ -6,7 +6,7 @@ mod budget;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -23,6 +23,7 @@ use engine::{
 use futures::{StreamExt, stream};
 use hashbrown::{HashMap, HashSet};
 use otelcol_shared::sharding::Sharing;
+use parking_lot::Mutex;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
 use tokio::{
@@ -377,11 +378,7 @@ impl SamplingWorker {
             self.traces.report_late_spans(adaptive);
         }
 
-        let mut policies = self
-            .common
-            .policies
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut policies = self.common.policies.lock();
         let decisions = decide_traces(due, &mut policies, adaptive.as_deref_mut(), Instant::now());
 
         let meters = &self.common.meters;
@@ -677,7 +674,6 @@ impl SharedState {
         };
         let name = |number: u16| {
             let policies = self.policies.lock();
-            let policies = policies.unwrap_or_else(PoisonError::into_inner);
             let name = policies.names().nth(number.into());
             name.unwrap_or_default().to_owned()
         };

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,6 +12,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use engine::graph::ComponentError;
 use gocompat::glob::matches_wildcards;
 use http::{HeaderMap, StatusCode, Uri, header::LOCATION};
+use parking_lot::Mutex;
 use sourcemap::SourceMap;
 use support::{
     ArgumentError,
@@ -210,7 +211,7 @@ impl SourceMapStore {
     }
 
     fn slot(&self, program: &str, release: &str) -> Slot {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let (key, now) = ((program.to_owned(), release.to_owned()), Instant::now());
         if let Some((slot, used)) = known.get_mut(&key) {
             // Failed lookups expire and are retried.

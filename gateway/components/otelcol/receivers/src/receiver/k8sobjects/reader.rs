@@ -1,15 +1,12 @@
 //! Reads the objects of one kind and namespace.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
 use engine::graph::{ComponentContext, Health};
 use futures::StreamExt;
 use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
+use parking_lot::Mutex;
 use support::{
     positions::TargetPosition,
     source_output::{AttachedState, SourceOutput},
@@ -70,11 +67,7 @@ impl ObjectReader {
     }
 
     fn report(&self, error: Option<ApiError>) {
-        let mut errors = self
-            .shared
-            .errors
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.shared.errors.lock();
         match error {
             Some(error) => {
                 let message = format!("failed to read {}: {error}", self.block.name);

@@ -100,9 +100,9 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
     use engine::batch::Tenant;
+    use parking_lot::Mutex;
     use protos::Signal;
     use support::kafka::record_tenant;
 
@@ -162,7 +162,7 @@ mod tests {
                     return Err(Refusal::invalid("malformed", "bad"));
                 }
                 let offset = batch.context.metadata.values("kafka.offset").collect();
-                self.0.lock().unwrap().push((offset, body));
+                self.0.lock().push((offset, body));
                 Ok(StagedWrites::nothing())
             })
         }
@@ -191,6 +191,6 @@ mod tests {
             ("1".to_owned(), Bytes::from("first")),
             ("3".to_owned(), Bytes::from("third")),
         ];
-        assert_eq!(*consumer.next.0.lock().unwrap(), expected);
+        assert_eq!(*consumer.next.0.lock(), expected);
     }
 }

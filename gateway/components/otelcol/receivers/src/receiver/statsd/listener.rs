@@ -1,10 +1,6 @@
 //! Passes the lines from a socket to the aggregator, and forwards its metrics.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -12,6 +8,7 @@ use engine::{
     graph::ComponentContext,
     net::{Listener, tls::ServerTlsHandle},
 };
+use parking_lot::{Mutex, MutexGuard};
 use protos::Signal;
 use support::{
     ArgumentError,
@@ -62,9 +59,7 @@ impl StatsdListener {
     }
 
     fn lock_aggregator(&self) -> MutexGuard<'_, StatsdAggregator> {
-        self.aggregator
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.aggregator.lock()
     }
 
     pub(super) async fn receive(self: &Arc<Self>, socket: Listener, stop: CancellationToken) {

@@ -1,15 +1,13 @@
 //! Fixtures: a queue of 400 requests from Collector 0.158, and one in the format before 0.130.
 
-use std::{
-    io::Read,
-    sync::{Mutex, PoisonError},
-};
+use std::io::Read;
 
 use engine::{
     batch::{ConsumeFuture, MemoryBudget, Refusal, StagedWrites},
     services::Services,
     telemetry::LogHandle,
 };
+use parking_lot::Mutex;
 use protos::otlp::{ExportLogsServiceRequest, common::v1::any_value::Value};
 use tokio::time::timeout;
 
@@ -31,17 +29,14 @@ impl RecordingOutput {
     }
 
     fn taken(&self) -> Vec<u64> {
-        self.taken
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.taken.lock().clone()
     }
 }
 
 impl Consumer for RecordingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let mut taken = self.taken.lock().unwrap();
+            let mut taken = self.taken.lock();
             if taken.len() == self.room {
                 return Err(Refusal::unavailable("queue_full", "full"));
             }

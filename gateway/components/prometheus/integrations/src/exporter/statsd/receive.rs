@@ -5,7 +5,7 @@ use std::{
     io::ErrorKind,
     os::unix::fs::PermissionsExt,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use engine::{
     net::{ListenAddress, Listener, listener::AcceptedStream},
 };
 use futures::future::{OptionFuture, try_join4};
+use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::{
     io::AsyncReadExt,
@@ -268,6 +269,6 @@ impl RelaySocket {
     }
 
     fn waiting<T>(&self, action: impl FnOnce(&mut RelayBuffer) -> T) -> T {
-        action(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.waiting.lock())
     }
 }

@@ -1,15 +1,11 @@
 //! The links, disks and egress of the simulated nodes, and their faults.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use chitchat::{ChitchatMessage, transport::ChannelTransport};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use ring::{Socket, Transport};
 use tokio::time::{sleep, timeout};
 
@@ -37,7 +33,7 @@ pub(super) struct NetworkState {
 
 impl Network {
     pub(super) fn state(&self) -> MutexGuard<'_, NetworkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn has_fault(&self, node: usize, fault: Fault) -> bool {

@@ -2,11 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, Once, PoisonError},
+    sync::{Arc, Once},
     time::Duration,
 };
 
 use engine::batch::Tenant;
+use parking_lot::{Mutex, MutexGuard};
 use syntax::Object;
 use tokio::time::Instant;
 
@@ -30,11 +31,11 @@ pub(crate) struct TenantBudgets(Mutex<BTreeMap<Tenant, Arc<Mutex<AdaptiveSampler
 
 impl TenantBudgets {
     pub(crate) fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let samplers = lock(&self.0).clone();
+        let samplers = self.0.lock().clone();
         let limit = DESCRIBED_KEYS_MAX.div_ceil(samplers.len().max(1));
         samplers
             .iter()
-            .flat_map(|(tenant, sampler)| lock(sampler).describe_keys(tenant, limit))
+            .flat_map(|(tenant, sampler)| sampler.lock().describe_keys(tenant, limit))
             .map(|row| ("adaptive_key", row))
             .collect()
     }
@@ -62,7 +63,11 @@ impl TenantBudget {
         let sampler =
             AdaptiveSampler::new(&common.rules, rates, || common.ctx.state_charge(tenant));
         let sampler = Arc::new(Mutex::new(sampler));
-        lock(&common.budgets.0).insert(tenant.clone(), sampler.clone());
+        common
+            .budgets
+            .0
+            .lock()
+            .insert(tenant.clone(), sampler.clone());
         Some(Self {
             common: common.clone(),
             tenant: tenant.clone(),
@@ -97,7 +102,7 @@ impl TenantBudget {
             });
         }
 
-        let mut sampler = lock(&self.sampler);
+        let mut sampler = self.sampler.lock();
         sampler.set_context(BudgetContext {
             spans_per_second: services
                 .tenants()
@@ -120,7 +125,7 @@ impl TenantBudget {
             return;
         }
 
-        let rates = lock(&self.sampler).snapshot();
+        let rates = self.sampler.lock().snapshot();
         if let Err(error) = journal.store_rates(rates).await {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist adaptive sampling rates: {error}");
@@ -130,11 +135,6 @@ impl TenantBudget {
 
 impl Drop for TenantBudget {
     fn drop(&mut self) {
-        lock(&self.common.budgets.0).remove(&self.tenant);
+        self.common.budgets.0.lock().remove(&self.tenant);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Rates are estimates, so they stay usable after a panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -49,13 +49,12 @@ impl Consumer for CountingOutput {
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
             let scopes = resources(&body).flat_map(|resource| resource.scopes());
-            let mut spans = self.spans.lock().unwrap();
+            let mut spans = self.spans.lock();
             for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
                 let trace = u64::from_be_bytes(span.trace_id()[8..].try_into().unwrap());
                 *spans.entry(trace).or_default() += 1;
                 self.trace_states
                     .lock()
-                    .unwrap()
                     .insert(trace, span.trace_state().to_owned());
             }
             Ok(StagedWrites::nothing())
@@ -159,7 +158,7 @@ impl Fixture {
     }
 
     fn forwarded(&self) -> Vec<(u64, u64)> {
-        let spans = self.output.spans.lock().unwrap();
+        let spans = self.output.spans.lock();
         spans
             .iter()
             .map(|(trace, spans)| (*trace, *spans))
@@ -414,7 +413,7 @@ async fn rates_and_thresholds_survive_a_restart() {
     later("all are decided", || fixture.queue().unwrap().items == 0).await;
 
     let keys = fixture.component.debug_info();
-    let states = fixture.output.trace_states.lock().unwrap().clone();
+    let states = fixture.output.trace_states.lock().clone();
     assert_eq!(keys[0].1.get("probability"), Some(&0.0625.into()));
     assert_eq!(Vec::from_iter(states.values()), ["ot=th:f"; 16]);
     fixture.end(true).await;
@@ -426,6 +425,6 @@ async fn rates_and_thresholds_survive_a_restart() {
     .await;
     fixture.send(&traces).await;
     later("late spans follow", || fixture.queue().unwrap().items == 0).await;
-    assert_eq!(*fixture.output.trace_states.lock().unwrap(), states);
+    assert_eq!(*fixture.output.trace_states.lock(), states);
     fixture.end(true).await;
 }

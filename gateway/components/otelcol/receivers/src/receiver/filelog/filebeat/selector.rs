@@ -1,17 +1,13 @@
 //! Decides which of the matching files are read, and with which operators.
 
-use std::{
-    collections::HashMap,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
 use engine::{
     batch::Labels,
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::statements;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use stanza::{
     Map, OperatorPipeline, SettingError,
@@ -39,7 +35,7 @@ pub(crate) struct FileInputs(Arc<Mutex<HashMap<String, FileInput>>>);
 
 impl FileInputs {
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<String, FileInput>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
