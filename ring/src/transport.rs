@@ -5,6 +5,7 @@ use std::{
     fmt, io,
     mem::Discriminant,
     net::{IpAddr, SocketAddr},
+    panic::RefUnwindSafe,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -50,6 +51,9 @@ struct TransportState {
     metrics: TransportMetrics,
     skews: Mutex<ClockSkews>,
 }
+
+// `EncryptedUdp` is unwind safe: a panic cannot leave the keys or the skews inconsistent.
+impl RefUnwindSafe for TransportState {}
 
 #[derive(Debug, Default)]
 struct TransportMetrics {
