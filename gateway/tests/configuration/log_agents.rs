@@ -372,3 +372,98 @@ fn single_fluent_bit_output_needs_no_match() {
         assert_eq!(implicit.accepted(false).unwrap(), explicit.text.unwrap());
     }
 }
+
+/// Runs `source` on the file `DIR/a.log`, and compares the documents' fields with those of `expected`.
+async fn assert_documents(format: &str, source: &str, lines: &str, expected: &[Value]) {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.log"), lines).unwrap();
+    let backend = BulkBackend::start().await;
+    let source = match format {
+        "fluentd" => source.to_owned() + &backend.fluentd_match("a"),
+        "filebeat" => backend.filebeat_config(source),
+        _ => format!(
+            "{source};[OUTPUT];Name es;Include_Tag_Key on;Port {}",
+            backend.port
+        ),
+    };
+    let _gateway = start(directory.path(), format, &source).await;
+
+    let documents = backend.receive(expected.len()).await;
+    assert_eq!(documents.len(), expected.len(), "{documents:?}");
+    for (document, fields) in documents.iter().zip(expected) {
+        for (key, value) in fields.as_object().unwrap() {
+            assert_eq!(&document[key], value, "{key} in {document}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn fluentd_parses_csv_apache_and_null_values() {
+    for (parser, lines, expected) in [
+        (
+            "csv;keys a,b,c,d,e;null_value_pattern ^-$",
+            "\nstray\"quote\n\"x,\"\"y\",,\"\",-\n",
+            json!({"a": "x,\"y", "b": null, "c": "", "d": null, "e": null}),
+        ),
+        (
+            "json;null_empty_string;no_such_parameter 1",
+            "{\"a\":\"\",\"b\":{\"c\":\"\"}}\n",
+            json!({"a": null, "b": {"c": ""}}),
+        ),
+        (
+            "apache",
+            "web - - [28/Feb/2013:12:00:00 +0900] \"GET /a HTTP/1.1\" 200 7\n",
+            json!({"user": "-", "path": "/a", "code": "200"}),
+        ),
+    ] {
+        let source = format!(
+            "<source>;@type tail;path DIR/a.log;read_from_head;tag a;format {parser};</source>;"
+        );
+        assert_documents("fluentd", &source, lines, &[expected]).await;
+    }
+}
+
+#[tokio::test]
+async fn fluentd_udp_packet_is_one_event() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = BulkBackend::start().await;
+    let port = free_address().port();
+    let source =
+        format!("<source>;@type udp;bind 127.0.0.1;port {port};tag a;format none;</source>;");
+    let _gateway = start(
+        directory.path(),
+        "fluentd",
+        &(source + &backend.fluentd_match("a")),
+    )
+    .await;
+
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    eventually(async || {
+        socket
+            .send_to(b"1 one\npacket\n", ("127.0.0.1", port))
+            .unwrap();
+        !backend.documents.lock().unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(backend.receive(1).await[0]["message"], "1 one\npacket");
+}
+
+#[tokio::test]
+async fn fluent_bit_parses_logfmt_and_takes_the_tag_from_the_path() {
+    let source = "[PARSER];Name pairs;Format logfmt;Time_Format %F%t%T;[INPUT];Name tail;Path DIR/a.log;\
+        Read_from_Head on;Parser pairs;Tag app.<file>.<other>;Tag_Regex /(?<file>[a-z]+)[.]log$";
+    let lines =
+        "time=\"2020-07-01 02:27:16\" message=\"a \\\"b\\\"\" bare empty=\"\"\ntime=never\n";
+    let expected = [
+        json!({"@timestamp": "2020-07-01T02:27:16.000Z", "message": "a \"b\"", "bare": true, "empty": ""}),
+        json!({"log": "time=never", "flb-key": "app.a._"}),
+    ];
+    assert_documents("fluentbit", source, lines, &expected).await;
+}
+
+#[tokio::test]
+async fn settings_that_filebeat_ignores_have_no_effect() {
+    let input = "{type: filestream, paths: [DIR/a.log], seek_to_end: true, fields: [a: b], processors: {add_tags.tags: [c]}}";
+    let expected = json!({"message": "line", "fields": null, "tags": null});
+    assert_documents("filebeat", input, "line\n", &[expected]).await;
+}

@@ -27,6 +27,7 @@ pub(crate) mod statements;
 pub(crate) mod strings;
 pub(crate) mod time;
 mod transformer;
+mod unused;
 
 use std::collections::HashMap;
 
@@ -93,7 +94,7 @@ pub(crate) fn convert(
     report_own_logs(&root);
     for system in root.sections(&["system"]) {
         system.ignore(
-            "log_level workers root_dir process_name suppress_* ignore_* emit_error_log_interval",
+            "log_level workers root_dir process_name suppress_* ignore_* rpc_endpoint enable_* restart_worker_interval emit_error_log_interval",
             "it configures the Fluentd process",
         );
         for log in system.sections(&["log"]) {
@@ -103,6 +104,8 @@ pub(crate) fn convert(
             );
         }
     }
+    unused::accept_unknown_parameters(&root);
+
     let mut report = ConversionReport::default();
     root.collect_diagnostics(&mut report);
     Ok((files.locate_all(report), router.components.into_body()))
@@ -351,7 +354,7 @@ impl<'a> EventRouter<'a> {
 
     fn output_plugin(&mut self, directive: &'a Directive, restart: &[String]) -> NextInputs {
         const QUEUED: &str = "data is queued in the WAL, and retried until the backend accepts it";
-        directive.ignore("buffer_* flush_* retry_limit retry_wait max_retry_wait disable_retry_limit num_threads slow_flush_log_threshold", QUEUED);
+        directive.ignore("buffer_* flush_* try_flush_interval queued_chunk_flush_interval retry_limit retry_wait max_retry_wait disable_retry_limit num_threads slow_flush_log_threshold", QUEUED);
         for buffer in directive.sections(&["buffer"]) {
             buffer.skip(
                 DiagnosticLevel::Info,

@@ -58,7 +58,33 @@ impl SyntaxError {
 }
 
 /// Parses the first document. Empty input is an empty map.
+///
+/// The agents' parsers accept any indentation between brackets, unlike the specification. A line
+/// that fails for this reason is therefore indented further.
 pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
+    const REPAIRS_MAX: usize = 64;
+    const ADDED_SPACES: usize = 64;
+
+    let mut text = text.to_owned();
+    for _ in 0..REPAIRS_MAX {
+        match read_strictly(&text) {
+            Err(error)
+                if error.message.trim_end_matches(" in flow construct")
+                    == "invalid YAML: invalid indentation" =>
+            {
+                let lines_before = text
+                    .split_inclusive('\n')
+                    .take(error.line.saturating_sub(1));
+                let line_start = lines_before.map(str::len).sum();
+                text.insert_str(line_start, &" ".repeat(ADDED_SPACES));
+            }
+            result => return result,
+        }
+    }
+    read_strictly(&text)
+}
+
+fn read_strictly(text: &str) -> Result<YamlNode, SyntaxError> {
     let mut composer = YamlComposer {
         parser: Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text)),
         anchors: HashMap::new(),
@@ -482,6 +508,13 @@ mod tests {
         assert_eq!(all.entry("b").unwrap().line, 7);
         assert!(read("").unwrap().entries().is_empty());
         assert!(read("# only this\n").unwrap().entries().is_empty());
+    }
+
+    #[test]
+    fn lines_between_brackets_need_no_indentation() {
+        let loose = read("a:\n  b: ['x',\n  'y',\nz\n]\n  c: 1\n").unwrap();
+        let strict = read("a: {b: ['x', 'y', z], c: 1}").unwrap();
+        assert_eq!(write(&loose), write(&strict));
     }
 
     #[test]

@@ -26,6 +26,7 @@ const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/filebeat", "/usr/share/filebeat/d
 
 const POLLING: &str = "files are polled every `poll_interval`";
 const TRACKING: &str = "files are identified by their content and read to the end after rotation";
+const NO_OWNER: &str = "events do not have the owner of their file";
 const OTHER_TYPE: &str = "Filebeat ignores it for this input type too";
 
 const SHARED: &[FieldMapping] = &[
@@ -114,6 +115,13 @@ const FILESTREAM: &[FieldMapping] = &[
     moved("max_bytes", OTHER_TYPE),
     moved("symlinks", OTHER_TYPE),
     unsupported("ignore_inactive", "set `start_at` to `end`"),
+    unsupported("seek_to_tail", "set `start_at` to `end`"),
+    unsupported("compression", "set `compression` in the result"),
+    unsupported("gzip_experimental", "set `compression` in the result"),
+    unsupported("delete", "set `delete_after_read` in the result"),
+    unsupported("include_file_owner_name", NO_OWNER),
+    unsupported("include_file_owner_group_name", NO_OWNER),
+    ignored("rotation", TRACKING),
     ignored(
         "take_over",
         "the offsets that Filebeat has taken over are imported",
@@ -259,11 +267,7 @@ fn receiver(
         }
     };
     check_references(converter, input);
-    // Only `filestream` still gains settings, so its unknown keys may have an effect.
-    let mut body = match kind {
-        "filestream" => converter.convert(fields, input),
-        _ => convert_section(converter, fields, input),
-    };
+    let mut body = convert_section(converter, fields, input);
     for (key, value, alternative) in [
         (
             "line_terminator",

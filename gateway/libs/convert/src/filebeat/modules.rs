@@ -67,7 +67,7 @@ fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<
         converter.report.error(line, message);
         return None;
     };
-    converter.convert(FILESET, settings);
+    convert_section(converter, FILESET, settings);
     if let Some(variables) = settings.get("var") {
         if module == "system" {
             converter.convert(SYSTEM_VARIABLES, variables);

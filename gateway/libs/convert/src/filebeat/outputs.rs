@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    is_version_6,
+    convert_section, is_version_6,
     operators::{check, to_json},
     processors::VERSION,
     settings::{at, check_references, duration, flag, list_at, non_empty},
@@ -262,6 +262,7 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
         also(SHARED),
         elsewhere("username"),
         elsewhere("password"),
+        unsupported("ilm", "set `index` to the rollover alias"),
         moved("template", "Corten installs no index templates"),
         elsewhere("api_key"),
         elsewhere("hosts"),
@@ -273,6 +274,11 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
         elsewhere("headers"),
         elsewhere("proxy_url"),
         unsupported("pipelines", "set `pipeline` on each input"),
+        unsupported("parameters", "set the options in the index template"),
+        unsupported("kerberos", "use `username` or `api_key`"),
+        unsupported("proxy_headers", "put the credentials in `proxy_url`"),
+        unsupported("proxy_disable", "set `NO_PROXY`"),
+        ignored("idle_connection_timeout", DELIVERY),
         ignored("preset", DELIVERY),
         ignored("loadbalance", "requests go to all hosts in turn"),
         ignored(
@@ -284,7 +290,7 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
             "rejected documents become dead letters",
         ),
     ];
-    let mut body = converter.convert(FIELDS, settings);
+    let mut body = convert_section(converter, FIELDS, settings);
     credentials(converter, root, settings, &mut body);
     check_version(converter, root, settings);
     if let Some(key) = settings.get("api_key") {
@@ -435,6 +441,7 @@ fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
         texts("hosts").named("endpoints"),
         boolean("loadbalance").named("load_balance"),
         elsewhere("index"),
+        unsupported("port", "add it to `hosts`"),
         moved("username", NO_LOGIN),
         moved("password", NO_LOGIN),
         ignored("pipelining", DELIVERY),
@@ -442,7 +449,7 @@ fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
         ignored("ttl", "each batch has its own connection"),
         unsupported("proxy_url", "connect without a proxy"),
     ];
-    let mut body = converter.convert(FIELDS, settings);
+    let mut body = convert_section(converter, FIELDS, settings);
     transport(converter, settings, "30s", &mut body);
     body
 }

@@ -8,7 +8,10 @@ use super::{
     operators::{HOSTNAME, check, to_json},
     settings::{check_references, flag, list_at, non_empty},
 };
-use crate::{table::Converter, yaml::YamlNode};
+use crate::{
+    table::Converter,
+    yaml::{NodeContent, YamlNode},
+};
 
 /// Index names often contain Filebeat's version, which its configuration does not state.
 pub(super) const VERSION: &str = "${FILEBEAT_VERSION:8.19.0}";
@@ -46,6 +49,14 @@ pub(super) fn operator(
     }
     for level in [root, input] {
         if let Some(fields) = level.get("fields") {
+            if matches!(fields.content, NodeContent::List(_)) {
+                converter.report.warn(
+                    fields.line,
+                    "`fields` is ignored, as in Filebeat, because it is a list; remove the dashes",
+                );
+                continue;
+            }
+
             let target = flag(converter, level, "fields_under_root", false).then_some("");
             let processor =
                 json!({ "add_fields": { "target": target, "fields": to_json(fields) } });
@@ -111,6 +122,14 @@ fn convert_list(
     key: &str,
     blocks: &mut MetadataBlocks,
 ) -> Vec<Value> {
+    if key == "processors"
+        && let Some(first) = parent.get(key).and_then(|map| map.entries().first())
+        && first.key.parse::<usize>().is_err()
+    {
+        converter.report.warn(first.line, "`processors` is ignored, as in Filebeat, because it is not a list; start each processor with a dash");
+        return Vec::new();
+    }
+
     list_at(parent, key)
         .iter()
         .filter_map(|node| convert(converter, node, blocks))

@@ -120,6 +120,10 @@ fn label_plugins<'a>(root: &'a Directive, kind: &str) -> Vec<(String, &'a Direct
 fn check_service(root: &Directive) {
     for service in root.sections(&["service"]) {
         service.ignore("flush grace daemon dns.* log_* http_* health_check hc_* hot_reload* scheduler.* storage.* coro_stack_size plugins_file", "it configures the Fluent Bit process");
+        service.ignore_unread_except(
+            "streams_file json.* multiline_*",
+            "it does not affect the records",
+        );
         if service
             .text("http_server")
             .is_some_and(|value| crate::scalar::boolean(value) != Some(false))

@@ -74,7 +74,15 @@ pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInpu
         "check_apikey_on_start check_bucket auto_create_bucket",
         "data is queued until the bucket exists and is writable",
     );
-    output.require("ssl_verify_peer", "true");
+    if output
+        .text("s3_endpoint")
+        .is_some_and(|url| url.starts_with("http://"))
+    {
+        output.ignore("ssl_verify_peer", "`s3_endpoint` does not use TLS");
+    } else {
+        output.require("ssl_verify_peer", "true");
+    }
+
     let (chunk, mut group) = (ChunkKeys::of(output, "time"), StatementGroup::default());
     let (extension, content_type) = match output.constant("store_as").unwrap_or("gzip") {
         "gzip" | "gzip_command" => ("gz", "application/x-gzip"),

@@ -258,10 +258,7 @@ impl Directive {
     pub(crate) fn ignore(&self, keys: &str, reason: &str) {
         for parameter in &self.parameters {
             let key = &parameter.key;
-            if keys.split(' ').any(|it| {
-                it.strip_suffix('*')
-                    .map_or(key == it, |prefix| key.starts_with(prefix))
-            }) {
+            if is_listed(key, keys) {
                 parameter.is_used.set(true);
                 if !reason.is_empty() {
                     self.report_at(
@@ -270,6 +267,25 @@ impl Directive {
                         format!("`{key}` is ignored: {reason}"),
                     );
                 }
+            }
+        }
+    }
+
+    /// Warns about the parameters that nothing has read. Those in `keys` remain errors.
+    pub(crate) fn ignore_unread_except(&self, keys: &str, reason: &str) {
+        if self.is_skipped.get() {
+            return;
+        }
+        for Parameter {
+            key, line, is_used, ..
+        } in &self.parameters
+        {
+            if !is_listed(key, keys) && !is_used.replace(true) {
+                self.report_line(
+                    DiagnosticLevel::Warning,
+                    *line,
+                    format!("`{key}` is ignored: {reason}"),
+                );
             }
         }
     }
@@ -356,6 +372,15 @@ impl Directive {
             }
         }
     }
+}
+
+fn is_listed(key: &str, patterns: &str) -> bool {
+    patterns
+        .split(' ')
+        .any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => key.starts_with(prefix),
+            None => key == pattern,
+        })
 }
 
 /// The advice for a parameter or section that nothing has read.

@@ -8,7 +8,11 @@ use super::{
     strings::expression,
     time::ISO_8601,
 };
-use crate::body::{BlockBody, list, quote};
+use crate::{
+    body::{BlockBody, list, quote},
+    report::DiagnosticLevel,
+    table::sorted_object,
+};
 
 const TIMESTAMP: &str = r#"body["@timestamp"]"#;
 
@@ -22,11 +26,28 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
         "documents have no type since Elasticsearch 7",
     );
     output.require("utc_index", "true");
+    output.require("write_operation", "index");
+    for key in ["enable_ilm", "flatten_hashes", "rollover_index"] {
+        output.require(key, "false");
+    }
+    if !output.rules(&["template_file", "templates"]).is_empty() {
+        output.report(
+            DiagnosticLevel::Warning,
+            "Corten installs no index templates; those that Fluentd has installed still apply",
+        );
+    }
+    output.ignore("template* customize_template use_legacy_template", "");
+
     let is_daily = output.flag("logstash_format", false);
     let mut group = StatementGroup::default();
     index(output, is_daily, &mut group);
     if output.flag("include_timestamp", false) || is_daily {
         timestamp(output, &mut group);
+    } else {
+        output.ignore(
+            "time_key* time_precision",
+            "it needs `logstash_format` or `include_timestamp`",
+        );
     }
     let tag_key = output.text("tag_key").unwrap_or("tag");
     if output.flag("include_tag_key", false) {
@@ -74,8 +95,19 @@ fn timestamp(output: &Directive, group: &mut StatementGroup) {
             &format!("{TIMESTAMP} != nil"),
         );
     }
-    let formatted = r#"RubyTime(time, "%FT%T.%N%:z")"#;
-    group.set_if(TIMESTAMP, formatted, &format!("{TIMESTAMP} == nil"));
+
+    let fraction = match output.constant("time_precision") {
+        Some("0") => "",
+        Some("3") => ".%L",
+        Some("6") => ".%6N",
+        None | Some("9") => ".%N",
+        Some(_) => {
+            output.reject("time_precision", "expected 0, 3, 6 or 9");
+            ""
+        }
+    };
+    let formatted = format!(r#"RubyTime(time, "%FT%T{fraction}%:z")"#);
+    group.set_if(TIMESTAMP, &formatted, &format!("{TIMESTAMP} == nil"));
 }
 
 fn connection(output: &Directive) -> BlockBody {
@@ -119,6 +151,20 @@ fn connection(output: &Directive) -> BlockBody {
     if let Some(timeout) = output.duration("request_timeout") {
         client.set("timeout", timeout);
     }
+    if let Some(key) = output.text("api_key") {
+        body.set(
+            "api_key",
+            format!("encoding.to_base64({})", expression(key)),
+        );
+    }
+    let headers = output.hash("custom_headers");
+    if !headers.is_empty() {
+        let quoted = headers
+            .into_iter()
+            .map(|(name, value)| (name, quote(&value)));
+        client.set("headers", sorted_object(quoted.collect()));
+    }
+
     let mut tls = output.arguments(&[
         ("ca_file", "ca_file"),
         ("client_cert", "cert_file"),

@@ -34,6 +34,7 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
         "syslog" => ("otelcol.receiver.syslog", syslog(source, &mut group)),
         "tail" => ("otelcol.receiver.filelog", tail(source, &mut group)),
         "tcp" => ("otelcol.receiver.tcplog", tcp(source, &mut group)),
+        "udp" => ("otelcol.receiver.syslog", convert_udp(source, &mut group)),
         "monitor_agent"
         | "prometheus"
         | "prometheus_monitor"
@@ -163,6 +164,23 @@ fn tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body
 }
 
+fn convert_udp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    source.require("remove_newline", "true");
+    source.ignore("message_length_limit body_size_limit", "");
+    source.report(DiagnosticLevel::Warning, "packets are not truncated at `message_length_limit`, and whitespace around them is removed");
+    group.set(TAG, &literal(source.required_text("tag")));
+    parse_line(&ParserSettings::of(source, ""), "body", false, group);
+
+    let mut listener = BlockBody::default();
+    listener.set("listen_address", address(source, "5160"));
+    listener.set("one_log_per_packet", "true");
+
+    let mut body = BlockBody::default();
+    body.set("parse", "false");
+    body.block("udp", listener);
+    body
+}
+
 fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let transport = source
         .sections(&["transport"])
@@ -199,7 +217,11 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let severity = name(
         SEVERITIES,
         format!("{priority} - {priority} / 8 * 8"),
-        "severity_key",
+        if source.text("priority_key").is_some() {
+            "priority_key"
+        } else {
+            "severity_key"
+        },
     );
     let facility = name(FACILITIES, format!("{priority} / 8"), "facility_key");
     let prefix = literal(source.required_text("tag"));

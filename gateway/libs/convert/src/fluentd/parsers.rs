@@ -100,13 +100,17 @@ impl<'a> ParserSettings<'a> {
     fn build_call(&self, source: &str) -> String {
         let section = self.section;
         let format = match self.kind {
-            "apache2" | "cri" | "json" | "ltsv" | "none" | "tsv" => self.kind,
+            "apache2" | "cri" | "csv" | "json" | "ltsv" | "none" | "tsv" => self.kind,
             "in_http" => "map",
             _ => "regex",
         };
         let mut call = ParseCall::new(source, "fluentd", format);
 
-        let default_key = if self.kind == "tsv" { "" } else { "time" };
+        let default_key = if matches!(self.kind, "csv" | "tsv") {
+            ""
+        } else {
+            "time"
+        };
         let time_key = section.constant("time_key").unwrap_or(default_key);
         match self.describe_fields(source, time_key, &mut call) {
             Some(default) => {
@@ -132,6 +136,7 @@ impl<'a> ParserSettings<'a> {
                 .into_iter()
                 .map(|(key, kind)| format!("{key}:{kind}"));
             call.set_types(section, rules.collect());
+            describe_null_values(section, &mut call);
         }
         call.into_expression()
     }
@@ -146,8 +151,9 @@ impl<'a> ParserSettings<'a> {
         let section = self.section;
         match self.kind {
             "in_http" => Some(DefaultTime::Number),
-            "tsv" => {
-                let delimiter = section.constant("delimiter").unwrap_or("\t");
+            "csv" | "tsv" => {
+                let default = if self.kind == "csv" { "," } else { "\t" };
+                let delimiter = section.constant("delimiter").unwrap_or(default);
                 if delimiter == " " {
                     section.reject(
                         "delimiter",
@@ -210,6 +216,12 @@ impl<'a> ParserSettings<'a> {
                 access_log(&format!("{} [^ ]*", word("host")), r#"(?:[^"]|\\")"#, ""),
                 ACCESS_TIME,
             )),
+            "apache" => {
+                let combined = access_log(&format!("{} [^ ]*", word("host")), r#"[^"]"#, "");
+                // Unlike the other parsers, this one requires a protocol after the path.
+                let regex = combined.replace(r#"[^"]*?)(?: +\S*)?"#, r"[^ ]*) +\S*");
+                Some((regex, ACCESS_TIME))
+            }
             "nginx" => {
                 let forwarded = r#"(?:\s+"?(?<http_x_forwarded_for>[^"]*)"?)?"#;
                 Some((
@@ -253,7 +265,7 @@ impl<'a> ParserSettings<'a> {
                 Some((regex, DefaultTime::Format("%b %d %H:%M:%S")))
             }
             _ => {
-                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache2`, `syslog`, `cri`, `tsv`, `ltsv` or `multi_format`; rewrite any other as `regexp`");
+                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache`, `apache2`, `syslog`, `cri`, `csv`, `tsv`, `ltsv` or `multi_format`; rewrite any other as `regexp`");
                 None
             }
         }
@@ -273,6 +285,20 @@ impl<'a> ParserSettings<'a> {
             self.section.report(DiagnosticLevel::Inexact, "the formats are matched once for each entry, whereas Fluentd repeats them on the remaining text; end the last one with `.*`");
         }
         format!("/{source}/m")
+    }
+}
+
+fn describe_null_values(section: &Directive, call: &mut ParseCall) {
+    let mut patterns = Vec::new();
+    if section.flag("null_empty_string", false) {
+        patterns.push(r"\A\z".to_owned());
+    }
+    if let Some(pattern) = section.constant("null_value_pattern") {
+        patterns.extend(ruby_regex(section, "null_value_pattern", pattern));
+    }
+
+    if !patterns.is_empty() {
+        call.set_string("null_pattern", &patterns.join("|"));
     }
 }
 

@@ -74,6 +74,7 @@ pub fn fluent_time_formats(mut rest: &str) -> Option<Vec<String>> {
                 "%:z", "%z", "Z", "%:::z", "UTC%:z", "GMT%:z", "UTC%z", "GMT%z", "UTC", "GMT", "z",
             ],
             'L' | 'N' => vec!["%f"],
+            'n' | 't' => vec![" "],
             _ if SAME_DIRECTIVES.contains(letter) => vec![unchanged.as_str()],
             _ => return None,
         };

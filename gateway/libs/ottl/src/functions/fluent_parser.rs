@@ -2,6 +2,7 @@
 
 mod casts;
 mod formats;
+mod quoted;
 
 use self::{casts::cast_field, formats::RecordFormat};
 use super::{
@@ -31,6 +32,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             optional("time_format", WrittenText),
             optional("zone", WrittenText),
             optional("keep_time", WrittenBool),
+            optional("null_pattern", Pattern),
         ],
         parse_record,
     )
@@ -56,6 +58,7 @@ const TIME_KEY: usize = 10;
 const TIME_FORMAT: usize = 11;
 const ZONE: usize = 12;
 const KEEP_TIME: usize = 13;
+const NULL_PATTERN: usize = 14;
 
 /// Selects the behaviour where the two agents differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,7 +90,18 @@ fn parse_record(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 
     decode_fields(&mut record, inputs)?;
     if let Some(time) = parser.take_time(&mut record, inputs)? {
+        if parser.rejects_invalid_time() && matches!(time, Value::Bool(false)) {
+            return Ok(result.into());
+        }
         result.set("time", time);
+    }
+    if inputs.has(NULL_PATTERN) {
+        let pattern = inputs.pattern(NULL_PATTERN)?;
+        for (_, value) in &mut record.0 {
+            if matches!(&*value, Value::Text(text) if pattern.is_match(text)) {
+                *value = Value::Nil;
+            }
+        }
     }
     for rule in inputs.strings(TYPES)? {
         if let Some((key, kind)) = rule.rsplit_once(':')
@@ -124,6 +138,10 @@ impl RecordParser {
             format: RecordFormat::from_name(read(FORMAT))?,
             time,
         })
+    }
+
+    fn rejects_invalid_time(&self) -> bool {
+        self.format == RecordFormat::Logfmt
     }
 
     fn take_time(

@@ -71,7 +71,7 @@ pub(super) fn convert(
         }
         _ => return reject_plugin(input, "keep it in a Fluent Bit that forwards to Corten"),
     };
-    group.push(r#"keep_keys(attributes, ["fluent.tag", "fluent.unparsed"])"#);
+    group.push(r#"keep_keys(attributes, ["fluent.tag", "fluent.drop", "fluent.unparsed"])"#);
 
     let next = components.add_statements(&format!("{label}_input"), &[group], next);
     if name == "systemd" {

@@ -80,7 +80,11 @@ fn build_call(parser: &Directive, source: &str) -> String {
     let mut call = ParseCall::new(
         source,
         "fluentbit",
-        if format == "regex" { "regex" } else { "json" },
+        if matches!(format.as_str(), "logfmt" | "regex") {
+            format.as_str()
+        } else {
+            "json"
+        },
     );
     match format.as_str() {
         "regex" => {
@@ -88,22 +92,40 @@ fn build_call(parser: &Directive, source: &str) -> String {
                 call.set_string("pattern", &regex);
             }
             call.set_flag("skip_empty", is_on(parser, "skip_empty_values", true));
-            let types = parser.constant("types").unwrap_or_default();
-            call.set_types(
-                parser,
-                types.split_whitespace().map(str::to_owned).collect(),
+            describe_types(parser, &mut call);
+        }
+        "logfmt" => {
+            if is_on(parser, "logfmt_no_bare_keys", false) {
+                parser.reject("logfmt_no_bare_keys", "only `off` is supported");
+            }
+            parser.report(
+                DiagnosticLevel::Warning,
+                "a quoted value is unescaped only if it is a valid JSON string",
             );
+            describe_types(parser, &mut call);
         }
         "json" => parser.ignore(
             "regex types skip_empty_values",
             "Fluent Bit does not apply it to JSON",
         ),
-        _ => parser.reject("format", "expected `json` or `regex`"),
+        _ => parser.reject("format", "expected `json`, `logfmt` or `regex`"),
     }
 
     call.set_list("decode", list_decoders(parser));
     describe_time(parser, &mut call);
+    parser.ignore_unread_except(
+        "time_*",
+        "Fluent Bit does not apply it to this parser either",
+    );
     call.into_expression()
+}
+
+fn describe_types(parser: &Directive, call: &mut ParseCall) {
+    let types = parser.constant("types").unwrap_or_default();
+    call.set_types(
+        parser,
+        types.split_whitespace().map(str::to_owned).collect(),
+    );
 }
 
 fn list_decoders(parser: &Directive) -> Vec<String> {

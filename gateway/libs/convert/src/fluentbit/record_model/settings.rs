@@ -88,21 +88,24 @@ pub(super) fn field_matches(
         plugin.reject(key, "substitute the variable in the regular expression");
     }
 
-    // Slashes are delimiters only at both ends, so `/api/health` is literal.
-    let is_delimited = pattern.len() > 2
-        && pattern.starts_with('/')
-        && pattern.trim_end_matches(['i', 'm', 'x']).ends_with('/');
-    let delimited = if is_delimited {
-        pattern.to_owned()
-    } else {
-        format!("/{pattern}/")
-    };
-    let regex = quote(&ruby_regex(plugin, key, &delimited).unwrap_or_default());
+    let regex = quote(&ruby_regex(plugin, key, &delimit_regex(pattern)).unwrap_or_default());
     format!(
         "({0} and IsString({1}) and IsMatch({1}, {regex}))",
         field.exists(),
         field.path()
     )
+}
+
+/// Slashes are delimiters only at both ends, so those of `/api/health` are literal.
+pub(super) fn delimit_regex(pattern: &str) -> String {
+    let is_delimited = pattern.len() > 2
+        && pattern.starts_with('/')
+        && pattern.trim_end_matches(['i', 'm', 'x']).ends_with('/');
+    if is_delimited {
+        pattern.to_owned()
+    } else {
+        format!("/{pattern}/")
+    }
 }
 
 /// The expression for a string with `$TAG`, `$TAG[n]` and record accessors.

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::settings::{is_on, split_words};
+use super::settings::{delimit_regex, is_on, split_words};
 use super::{modify::prepend_field, parsers, settings::split_list};
 use crate::{
     body::{BlockBody, list, quote},
     fluentd::{
         directive::Directive,
         patterns::ruby_regex,
-        statements::{StatementGroup, TAG, concat},
+        statements::{StatementGroup, TAG, concat, member},
         strings::{expression, literal},
     },
     report::DiagnosticLevel,
@@ -37,14 +37,21 @@ pub(super) fn convert(
             "long lines are sent instead of skipped, and split above 1 MiB",
         );
     }
-    input.require("multiline", "off");
+    for key in ["multiline", "exit_on_eof"] {
+        if is_on(input, key, false) {
+            input.reject(key, "only `off` is supported");
+        }
+    }
 
     let mut body = select_files(input);
     body.set(
         "preserve_empty_lines",
         (!is_on(input, "skip_empty_lines", false)).to_string(),
     );
-    expand_tag(input, group);
+    match input.constant("tag_regex") {
+        Some(pattern) => capture_tag(input, pattern, group),
+        None => expand_tag(input, group),
+    }
 
     let operators = join_lines(root, input);
     let record = if operators.is_empty() {
@@ -116,6 +123,27 @@ fn select_files(input: &Directive) -> BlockBody {
         body.set(name, "true");
     }
     body
+}
+
+/// Replaces each `<NAME>` in the tag with that group of the path, or with `_` if it is empty.
+/// Fluent Bit does not read a file whose path does not match.
+fn capture_tag(input: &Directive, pattern: &str, group: &mut StatementGroup) {
+    let regex = quote(&ruby_regex(input, "tag_regex", &delimit_regex(pattern)).unwrap_or_default());
+    let captures = group.variable(&[&format!("ExtractPatterns({FILE_PATH}, {regex})")]);
+    group.drop_if(&format!("not IsMatch({FILE_PATH}, {regex})"));
+
+    let mut pieces = input.required("tag").split('<');
+    let mut parts = vec![quote(pieces.next().unwrap_or_default())];
+    for piece in pieces {
+        let Some((name, text)) = piece.split_once('>') else {
+            return input.reject("tag", "a `<` is not closed");
+        };
+        let capture = member(&captures, name);
+        let value = group.variable(&[r#""_""#]);
+        group.set_if(&value, &capture, &format!(r#"{capture} != """#));
+        parts.extend([value, quote(text)]);
+    }
+    group.set(TAG, &concat(parts));
 }
 
 /// A `*` in the tag stands for the file's path, with dots for slashes.

@@ -1,8 +1,10 @@
 //! Splits a line into the fields of a record.
 
 use super::{
-    DELIMITER, FluentAgent, KEYS, LABEL_DELIMITER, PATTERN, SKIP_EMPTY, TARGET,
-    casts::parse_integer, decode_json,
+    DELIMITER, FluentAgent, KEYS, LABEL_DELIMITER, PATTERN, SKIP_EMPTY, TARGET, TYPES,
+    casts::parse_integer,
+    decode_json,
+    quoted::{split_csv, split_logfmt},
 };
 use crate::{EvalError, Value, error::CheckError, functions::FunctionInputs, value::OrderedMap};
 
@@ -12,7 +14,9 @@ pub(super) enum RecordFormat {
     Apache2,
     /// A regular expression, with the time as the last field.
     Cri,
+    Csv,
     Json,
+    Logfmt,
     Ltsv,
     /// The target is already a record.
     Map,
@@ -27,7 +31,9 @@ impl RecordFormat {
         Ok(match name {
             "apache2" => Self::Apache2,
             "cri" => Self::Cri,
+            "csv" => Self::Csv,
             "json" => Self::Json,
+            "logfmt" => Self::Logfmt,
             "ltsv" => Self::Ltsv,
             "map" => Self::Map,
             "none" => Self::Whole,
@@ -35,7 +41,7 @@ impl RecordFormat {
             "tsv" => Self::Tsv,
             _ => {
                 return Err(CheckError::invalid(
-                    "the format must be apache2, cri, json, ltsv, map, none, regex or tsv",
+                    "the format must be apache2, cri, csv, json, logfmt, ltsv, map, none, regex or tsv",
                 ));
             }
         })
@@ -58,6 +64,13 @@ impl RecordFormat {
                 Some(Value::Map(record)) => Some(record),
                 _ => None,
             },
+            (Self::Csv, Value::Text(text)) => name_csv_columns(&text, inputs)?,
+            (Self::Logfmt, Value::Text(text)) => {
+                inputs
+                    .memory()
+                    .charge_split(&text, &[" ", "\t", "=", "\""])?;
+                Some(split_logfmt(&text, inputs.has(TYPES))).filter(|record| !record.0.is_empty())
+            }
             (Self::Ltsv, Value::Text(text)) => Some(split_ltsv(&text, inputs)?),
             (Self::Tsv, Value::Text(text)) => Some(split_tsv(&text, inputs)?),
             (Self::Regex | Self::Cri, Value::Text(text)) => capture_groups(&text, agent, inputs)?,
@@ -113,6 +126,23 @@ fn convert_apache_fields(mut record: OrderedMap<'_>) -> OrderedMap<'_> {
         record.set(key, value);
     }
     record
+}
+
+fn name_csv_columns<'v>(
+    text: &str,
+    inputs: FunctionInputs<'v>,
+) -> Result<Option<OrderedMap<'v>>, EvalError> {
+    let keys = inputs.strings(KEYS)?;
+    let Some(columns) = split_csv(text, &inputs.text_or(DELIMITER, ",")?, keys.len()) else {
+        return Ok(None);
+    };
+
+    let mut columns = columns.into_iter();
+    let mut record = OrderedMap::default();
+    for key in keys {
+        record.set(key, columns.next().unwrap_or(Value::Nil));
+    }
+    Ok(Some(record))
 }
 
 /// The last key gets the rest of the line, and a missing column is null.
