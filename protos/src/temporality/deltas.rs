@@ -269,7 +269,8 @@ impl DeltaState {
                 (start, first_delta(point, start), total.clone())
             }
             Some(sent) => match total.since(&sent.total) {
-                Ok(amount) => {
+                Ok(mut amount) => {
+                    amount.clear_unknown_sum(&sent.total);
                     total.inherit_sum(&sent.total);
                     (sent.time, amount.write(point, sent.time), amount)
                 }

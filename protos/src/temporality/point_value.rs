@@ -254,6 +254,22 @@ impl PointValue {
         stats.sum = stats.sum.or(previous.sum);
     }
 
+    /// Sets a delta's sum to zero if it cannot be computed from `baseline`, as the Collector does.
+    /// It would otherwise be the whole cumulative sum, or NaN.
+    pub(super) fn clear_unknown_sum(&mut self, baseline: &Self) {
+        let (delta, baseline) = match (self, baseline) {
+            (Self::Histogram(new), Self::Histogram(old)) => (&mut new.values, old.values),
+            (Self::Exponential(new), Self::Exponential(old)) => (&mut new.values, old.values),
+            _ => return,
+        };
+        if delta
+            .sum
+            .is_some_and(|sum| sum.is_nan() || baseline.sum.is_none())
+        {
+            delta.sum = Some(0.0);
+        }
+    }
+
     /// Whether the value is NaN.
     pub(super) fn is_nan(&self) -> bool {
         matches!(self, Self::Double(value) if value.is_nan())

@@ -737,12 +737,28 @@ fn summaries_get_start_times() {
 
 #[test]
 fn histogram_sum_continues_after_nan() {
-    let mut deltas = DeltaState::default();
-    for (count, sum, expected) in [
+    assert_delta_sums(&[
         (1, 1000.0, Some(1000.0)),
         (2, f64::NAN, None),
         (3, 1030.0, Some(30.0)),
-    ] {
+    ]);
+}
+
+#[test]
+fn histogram_sum_without_a_baseline_is_zero() {
+    assert_delta_sums(&[
+        (1, f64::NAN, None),
+        (2, 1000.0, Some(0.0)),
+        (3, 1030.0, Some(30.0)),
+        (4, f64::INFINITY, Some(f64::INFINITY)),
+        (5, f64::INFINITY, Some(0.0)),
+    ]);
+}
+
+/// Each point has a cumulative count and sum, and the sum of its delta.
+fn assert_delta_sums(points: &[(u64, f64, Option<f64>)]) {
+    let mut deltas = DeltaState::default();
+    for &(count, sum, expected) in points {
         let point = HistogramDataPoint {
             time_unix_nano: count,
             count,
@@ -758,7 +774,12 @@ fn histogram_sum_continues_after_nan() {
         let Some(Data::Histogram(delta)) = left(&converted) else {
             panic!("point {count} was dropped");
         };
-        assert_eq!(delta.data_points[0].sum, expected);
+        assert_eq!(
+            delta.data_points[0]
+                .sum
+                .filter(|sum| count > 1 || !sum.is_nan()),
+            expected
+        );
     }
 }
 
