@@ -212,6 +212,39 @@ async fn vault_requests_use_the_login_token() {
 }
 
 #[tokio::test]
+async fn vault_login_has_its_own_namespace_and_passes_a_proxy() {
+    let address = serve(|request: &ReceivedRequest| {
+        let namespace = if request.path == "/v1/login" {
+            "admin"
+        } else {
+            "team"
+        };
+        let is_valid = request.header("x-vault-request") == "true"
+            && request.header("x-vault-namespace") == namespace;
+        let body = br#"{"auth":{"client_token":"t"},"data":{"data":{"a":"b"}}}"#;
+        (if is_valid { 200 } else { 403 }, Vec::new(), body.to_vec())
+    });
+    let configuration = format!(
+        "remote.vault \"proxied\" {{
+            server    = \"http://{address}\"
+            path      = \"kv/loki\"
+            namespace = \"team\"
+            auth.custom {{
+                path      = \"login\"
+                namespace = \"admin\"
+                data      = {{}}
+            }}
+        }}
+        test.sink \"proxied\" {{ note = convert.nonsensitive(remote.vault.proxied.data.a) }}"
+    );
+
+    let engine = engine();
+    load(&engine, &configuration).await;
+    assert_eq!(seen("test.sink.proxied").notes, ["b"]);
+    engine.stop().await;
+}
+
+#[tokio::test]
 async fn vault_retries_rate_limits_and_stale_standbys() {
     let requests = AtomicU64::new(0);
     let address = serve(move |_| match requests.fetch_add(1, Ordering::SeqCst) {

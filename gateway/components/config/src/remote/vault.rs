@@ -23,14 +23,16 @@
 mod auth;
 mod environment;
 mod lease;
+mod redirect;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ::url::Url;
 use arc_swap::ArcSwapOption;
 use auth::{AuthMethod, Login};
 use bytes::Bytes;
 use engine::graph::{self, ComponentContext, ComponentError};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use lease::Lease;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
@@ -50,6 +52,8 @@ use super::CachedValue;
 
 /// Maximum response size. Vault limits a secret to 1 MiB.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+const REDIRECTS_MAX: usize = 10;
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
@@ -162,7 +166,7 @@ pub struct Component {
 
 /// Vault returns 412 while a standby catches up, and 429 when a rate limit is exceeded.
 fn is_retryable(status: StatusCode) -> bool {
-    status.is_server_error() || matches!(status.as_u16(), 412 | 429)
+    matches!(status.as_u16(), 412 | 429 | 500 | 502..=599)
 }
 
 /// Why a request to Vault failed.
@@ -344,26 +348,55 @@ impl Component {
         body: Option<&Json>,
     ) -> Result<Response<Bytes>, ComponentError> {
         let server = self.arguments.server.trim_end_matches('/');
-        let place: Uri = format!("{server}/v1/{}", encode_path(path))
-            .parse()
+        let mut location = Url::parse(&format!("{server}/v1/{}", encode_path(path)))
             .map_err(|_| format!("{path:?} is not a valid path"))?;
-        let mut request =
-            Request::new(body.map_or_else(Bytes::new, |body| body.to_string().into()));
-        *request.method_mut() = method;
-        *request.uri_mut() = place;
-        for (name, value) in [(TOKEN, token.expose()), (NAMESPACE, &self.namespace)] {
+        let timeout = self.arguments.client_options.timeout;
+
+        for _ in 0..=REDIRECTS_MAX {
+            let mut request =
+                Request::new(body.map_or_else(Bytes::new, |body| body.to_string().into()));
+            *request.method_mut() = method.clone();
+            *request.uri_mut() = location
+                .as_str()
+                .parse()
+                .map_err(|_| format!("the URL of {path} is not valid"))?;
+            *request.headers_mut() = self.build_headers(token)?;
+
+            let response = self
+                .client
+                .send_whole(request, timeout, ANSWER_BYTES_MAX)
+                .await?;
+            match redirect::find_location(&location, &response)? {
+                Some(next) => location = next,
+                None => return Ok(response),
+            }
+        }
+        Err(format!("{path} was redirected more than {REDIRECTS_MAX} times").into())
+    }
+
+    /// A login request has an empty `token`.
+    fn build_headers(&self, token: &Secret) -> Result<HeaderMap, ComponentError> {
+        let login_namespace = self
+            .arguments
+            .auth
+            .first()
+            .and_then(AuthMethod::login_namespace);
+        let namespace = login_namespace
+            .filter(|_| token.expose().is_empty())
+            .unwrap_or(&self.namespace);
+
+        let mut headers = HeaderMap::new();
+        // Vault Agent and Vault Proxy can require this header.
+        headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        for (name, value) in [(TOKEN, token.expose()), (NAMESPACE, namespace)] {
             if !value.is_empty() {
                 let mut value = HeaderValue::from_str(value.trim())
                     .map_err(|_| format!("the value of {name} is not a valid HTTP header value"))?;
                 value.set_sensitive(true);
-                request.headers_mut().insert(name, value);
+                headers.insert(name, value);
             }
         }
-        let limit = self.arguments.client_options.timeout;
-        Ok(self
-            .client
-            .send_whole(request, limit, ANSWER_BYTES_MAX)
-            .await?)
+        Ok(headers)
     }
 }
 

@@ -63,8 +63,8 @@ pub(super) struct CustomAuth {
     /// The body of the login request.
     #[attr]
     data: BTreeMap<String, Secret>,
-    /// The namespace to log in to.
-    #[attr(default, unused = "the component's namespace is used instead")]
+    /// The namespace to log in to. Defaults to the component's namespace.
+    #[attr(default)]
     namespace: String,
     /// The login path, such as `auth/approle/login`.
     #[attr]
@@ -122,6 +122,13 @@ pub(super) struct UserPass {
 }
 
 impl AuthMethod {
+    pub(super) fn login_namespace(&self) -> Option<&str> {
+        match self {
+            Self::Custom(custom) if !custom.namespace.is_empty() => Some(&custom.namespace),
+            _ => None,
+        }
+    }
+
     /// Logs in and returns a client token.
     ///
     /// # Errors

@@ -37,6 +37,7 @@ pub(super) fn http_client(
     let proxies = ["VAULT_PROXY_ADDR", "VAULT_HTTP_PROXY"].map(variable);
     let proxy_url = proxies.into_iter().find(|url| !url.is_empty());
     Ok(HttpClientArguments {
+        follow_redirects: false,
         proxy_from_environment: proxy_url.is_none(),
         proxy_url: proxy_url.unwrap_or_default(),
         tls_config: Some(tls).filter(|tls| *tls != TlsConfig::default()),
