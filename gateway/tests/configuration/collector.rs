@@ -403,3 +403,28 @@ service:
     let expected = r#"otelcol_processor_memory_limiter_accepted_metric_points{processor="memory_limiter/all"} 2"#;
     assert!(samples(&collector.a).await.contains(&expected.to_owned()));
 }
+
+#[tokio::test]
+async fn batch_processor_has_the_collectors_metrics() {
+    let yaml = "
+processors: {batch/small: {send_batch_size: 2, send_batch_max_size: 2}}
+exporters: {debug: {}, debug/second: {}}
+service:
+  telemetry: {metrics: {address: '$A'}}
+  pipelines: {metrics: {receivers: [otlp], processors: [batch/small], exporters: [debug, debug/second]}}";
+    let collector = TestCollector::with_pipelines(yaml).await;
+    collector
+        .send(&["a", "b", "c", "d", "e"].map(|name| gauge(name, 1)))
+        .await;
+
+    for series in [
+        r#"batch_size_trigger_send{processor="batch/small"} 2"#,
+        r#"timeout_trigger_send{processor="batch/small"} 1"#,
+        r#"metadata_cardinality{processor="batch/small"} 1"#,
+        r#"batch_send_size_sum{processor="batch/small"} 5"#,
+        r#"batch_send_size_bucket{processor="batch/small",le="10"} 3"#,
+    ] {
+        let expected = format!("otelcol_processor_batch_{series}");
+        test_support::eventually(async || samples(&collector.a).await.contains(&expected)).await;
+    }
+}

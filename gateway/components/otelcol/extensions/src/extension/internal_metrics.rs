@@ -13,13 +13,16 @@
 //! | `otelcol_exporter_queue_size` | `data_type`, `exporter` | Queued items. The Collector counts requests by default. |
 //! | `otelcol_exporter_queue_capacity` | `data_type`, `exporter` | Estimated number of items at which the queue or the WAL is full. |
 //! | `otelcol_processor_incoming_items`, `otelcol_processor_outgoing_items` | `otel_signal`, `processor` | Items received and forwarded since the processor was added. |
+//! | `otelcol_processor_batch_batch_send_size` | `processor` | Histogram of the items per batch. It is not pushed. |
+//! | `otelcol_processor_batch_batch_size_trigger_send`, `otelcol_processor_batch_timeout_trigger_send` | `processor` | Batches that reached their size or timeout. |
+//! | `otelcol_processor_batch_metadata_cardinality` | `processor` | Distinct value combinations of `metadata_keys`. |
 //! | `otelcol_processor_filter_KIND_filtered` | `filter` | Items dropped by a filter. `KIND` is `logs`, `datapoints` or `spans`. |
 //! | `otelcol_processor_memory_limiter_accepted_ITEMS`, `otelcol_processor_memory_limiter_refused_ITEMS` | `processor` | Items that a memory limiter accepted and refused. |
 //! | `otelcol_process_cpu_seconds` | | CPU time. |
 //! | `otelcol_process_memory_rss` | | Resident memory in bytes. |
 //! | `otelcol_process_uptime` | | Seconds since the process started. |
 //!
-//! The Collector's other metrics, such as those of batching and the Go
+//! The Collector's other metrics, such as batch sizes in bytes and those of the Go
 //! runtime, do not exist. There is no `transport` label and no `target_info`.
 //!
 //! With an `output` block, the metrics in the table are also pushed as OTLP, with the `service.name`
@@ -31,6 +34,7 @@
 //! }
 //! ```
 
+mod batches;
 mod processors;
 mod samples;
 
@@ -211,6 +215,7 @@ impl Arguments {
         self.add_process(own, &mut samples);
         self.add_processor_items(own, &mut samples);
         self.add_memory_limiter_items(own, &mut samples);
+        self.add_batch_counts(own, &mut samples);
         self.add_filtered_items(accounts, &mut samples);
         for (role, names, counters) in [
             ("receiver", &self.receiver_names, RECEIVER_COUNTERS),
@@ -391,7 +396,8 @@ impl ReadHandler for Component {
         };
         // OpenMetrics has no counters without `_total`, so this always uses the classic format.
         let (mut text, accounts) = (classic(&own), services.ledger().accounts());
-        let page = to_exposition(&self.arguments.samples(&accounts, &text, self.free_bytes()));
+        let mut page = to_exposition(&self.arguments.samples(&accounts, &text, self.free_bytes()));
+        self.arguments.write_batch_sizes(&text, &mut page);
         text.push_str(&page.finish());
         let mut response = plain(StatusCode::OK, text);
         response

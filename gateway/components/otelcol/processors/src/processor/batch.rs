@@ -23,6 +23,8 @@
 //! }
 //! ```
 
+mod metrics;
+
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use engine::{
@@ -35,6 +37,9 @@ use engine::{
 use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 use parking_lot::Mutex;
 use support::ArgumentError;
+use tokio_util::sync::CancellationToken;
+
+use self::metrics::BatchMetrics;
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
@@ -117,6 +122,7 @@ pub struct Component {
     metadata_keys: Vec<String>,
     combinations: MetadataCombinations,
     outputs: SignalRouter,
+    metrics: BatchMetrics,
 }
 
 impl graph::Component for Component {
@@ -131,6 +137,7 @@ impl graph::Component for Component {
         };
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
+            metrics: BatchMetrics::new(merging, &ctx),
             ctx,
             merging,
             combinations: MetadataCombinations::new(arguments.metadata_cardinality_limit),
@@ -148,17 +155,33 @@ impl graph::Component for Component {
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
         Some(self.clone())
     }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.run_until_cancelled(self.metrics.count_timeouts())
+            .await;
+        Ok(())
+    }
 }
 
 impl Consumer for Component {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        let kept = batch.context.metadata.only(&self.metadata_keys);
-        if let Err(refusal) = self.combinations.admit(&kept) {
+        let metadata = batch.context.metadata.only(&self.metadata_keys);
+        if let Err(refusal) = self.combinations.admit(&metadata) {
             return Box::pin(async { Err(refusal) });
         }
         batch.context.metadata = forwarded_metadata(&batch.context, &self.metadata_keys);
         batch.context.merging = Some(self.merging);
-        self.outputs.consume(batch)
+
+        Box::pin(async move {
+            let signal = batch.signal();
+            let items = batch.items();
+            let staged = self.outputs.consume(batch).await?;
+
+            self.metrics.add_items(signal, metadata, items);
+            self.metrics
+                .set_cardinality(self.combinations.count().max(1));
+            Ok(staged)
+        })
     }
 }
 
@@ -184,6 +207,10 @@ impl MetadataCombinations {
             limit: limit as usize,
             seen: Mutex::default(),
         }
+    }
+
+    fn count(&self) -> usize {
+        self.seen.lock().len()
     }
 
     fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {
