@@ -17,5 +17,6 @@ mod go_syntax;
 mod log_agents;
 mod metricstransform;
 mod prometheus_pull;
+mod receiver_templates;
 mod testing;
 mod validate;

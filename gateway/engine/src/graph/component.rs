@@ -160,6 +160,18 @@ impl ComponentContext {
         )
     }
 
+    /// Returns a context with the same ID and health, but with its own reload state, and with an
+    /// input that leads to `consumer`.
+    #[must_use]
+    pub fn with_own_port(&self, consumer: Option<Arc<dyn Consumer>>) -> Self {
+        let port = Arc::new(ComponentPort::new(self.id.clone(), &self.services));
+        port.lead_to(consumer);
+        Self {
+            port,
+            ..self.clone()
+        }
+    }
+
     /// The component ID, such as `otelcol.exporter.otlp.default`.
     pub fn id(&self) -> &Arc<str> {
         &self.id

@@ -3,6 +3,7 @@
 
 pub(crate) mod allocated_job;
 mod target_labels;
+pub(crate) mod template_jobs;
 
 use std::time::Duration;
 

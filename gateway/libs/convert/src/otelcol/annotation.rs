@@ -11,8 +11,9 @@ use super::{known, receivers};
 use crate::{
     DiagnosticLevel,
     body::BlockBody,
+    prometheus::template_jobs,
     scalar::VariableSyntax,
-    table::Converter,
+    table::{Converter, SourceProgram},
     yaml::{self, NodeContent, YamlNode},
 };
 
@@ -93,6 +94,23 @@ pub struct AnnotatedReceiver {
     pub variables: BTreeMap<String, String>,
 }
 
+fn print_if_exact(
+    converter: Converter,
+    name: &str,
+    arguments: BlockBody,
+) -> Result<String, AnnotationError> {
+    let mut diagnostics = converter.report.finish().into_iter();
+    if let Some(error) = diagnostics.find(|diagnostic| diagnostic.level >= DiagnosticLevel::Inexact)
+    {
+        return Err(AnnotationError::Invalid(error.message));
+    }
+
+    let mut file = BlockBody::default();
+    file.block(name, arguments);
+    file.print()
+        .map_err(|error| AnnotationError::Invalid(error.to_string()))
+}
+
 impl AnnotatedReceiver {
     /// Returns a block with the receiver's arguments and an empty `output`.
     ///
@@ -125,11 +143,28 @@ impl AnnotatedReceiver {
     /// # Errors
     /// Fails if the settings are invalid or cannot be converted exactly.
     pub fn convert_trusted(&self) -> Result<String, AnnotationError> {
+        if matches!(self.kind.as_str(), "prometheus" | "prometheussimple") {
+            return self.convert_scrape_jobs();
+        }
+
         let defaults = match self.find_receiver()?.component {
             "otelcol.receiver.filelog" | "otelcol.receiver.httpcheck" => json!({}),
             _ => json!({"endpoint": self.target}),
         };
         self.print_block(&defaults, self.read_config()?)
+    }
+
+    fn convert_scrape_jobs(&self) -> Result<String, AnnotationError> {
+        let settings = self.read_config()?;
+        let mut converter = Converter::new(VariableSyntax::None, |_| true);
+        converter.program = SourceProgram::Collector;
+
+        let jobs = if self.kind == "prometheus" {
+            template_jobs::convert_receiver(&mut converter, &settings)
+        } else {
+            template_jobs::convert_simple_receiver(&mut converter, &settings, &self.target)
+        };
+        print_if_exact(converter, "jobs", jobs)
     }
 
     fn find_receiver(&self) -> Result<&'static super::CollectorComponent, AnnotationError> {
@@ -151,15 +186,8 @@ impl AnnotatedReceiver {
         settings.overlay(given);
         let mut converter = Converter::new(VariableSyntax::None, |_| true);
         let mut arguments = converter.convert(receiver.fields, &settings);
-        let mut diagnostics = converter.report.finish().into_iter();
-        if let Some(error) = diagnostics.find(|it| it.level >= DiagnosticLevel::Inexact) {
-            return Err(AnnotationError::Invalid(error.message));
-        }
         arguments.block("output", BlockBody::default());
-        let mut file = BlockBody::default();
-        file.block(receiver.component, arguments);
-        file.print()
-            .map_err(|error| AnnotationError::Invalid(error.to_string()))
+        print_if_exact(converter, receiver.component, arguments)
     }
 
     fn check_settings(&self, settings: &YamlNode) -> Result<(), AnnotationError> {

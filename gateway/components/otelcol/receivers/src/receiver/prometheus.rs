@@ -17,15 +17,18 @@
 //! }
 //! ```
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
 };
-use otelcol_shared::{DebugMetrics, OutputBlock, output::SignalRouter};
+use otelcol_shared::{
+    DebugMetrics, OutputBlock, output::SignalRouter, string_value::string_attribute,
+};
 use protos::{
     Signal,
+    otlp::{ExportMetricsServiceRequest, Message},
     prometheus::to_otlp::{Dropped, Origin, convert, converted_size},
 };
 use support::receivers::prometheus::{MetricsReceiver, ReceiverExports};
@@ -46,6 +49,8 @@ pub struct Arguments {
 pub struct Component {
     ctx: ComponentContext,
     outputs: SignalRouter,
+    /// Added to each resource that lacks them.
+    pod_attributes: BTreeMap<String, String>,
 }
 
 impl graph::Component for Component {
@@ -54,7 +59,11 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
-        Ok(Self { ctx, outputs })
+        Ok(Self {
+            ctx,
+            outputs,
+            pod_attributes: BTreeMap::new(),
+        })
     }
 
     fn exports(&self) -> ReceiverExports {
@@ -75,6 +84,39 @@ impl Consumer for Component {
 }
 
 impl Component {
+    /// Creates the receiver for the scrapes of a `receiver_creator` template.
+    pub(crate) fn for_pod(
+        output: &OutputBlock,
+        pod_attributes: BTreeMap<String, String>,
+        ctx: ComponentContext,
+    ) -> Self {
+        let outputs = output.outputs(&ctx);
+        Self {
+            ctx,
+            outputs,
+            pod_attributes,
+        }
+    }
+
+    fn add_pod_attributes(&self, body: Vec<u8>) -> Vec<u8> {
+        if self.pod_attributes.is_empty() {
+            return body;
+        }
+        let Ok(mut request) = ExportMetricsServiceRequest::decode(body.as_slice()) else {
+            return body;
+        };
+
+        for metrics in &mut request.resource_metrics {
+            let attributes = &mut metrics.resource.get_or_insert_default().attributes;
+            for (name, value) in &self.pod_attributes {
+                if !attributes.iter().any(|attribute| attribute.key == *name) {
+                    attributes.push(string_attribute(name, value.as_str()));
+                }
+            }
+        }
+        request.encode_to_vec()
+    }
+
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
         let unknown = Origin::default();
@@ -90,8 +132,9 @@ impl Component {
         let mut staged = match converted.points {
             0 => StagedWrites::nothing(),
             points => {
-                memory.attach(&mut batch.context, converted.body.len())?;
-                let otlp = OtlpPayload::plain(Signal::Metrics, points, converted.body.into());
+                let body = self.add_pod_attributes(converted.body);
+                memory.attach(&mut batch.context, body.len())?;
+                let otlp = OtlpPayload::plain(Signal::Metrics, points, body.into());
                 batch.payload = Payload::Otlp(otlp);
                 self.outputs.consume(batch).await?
             }

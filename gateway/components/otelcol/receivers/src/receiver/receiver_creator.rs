@@ -24,6 +24,7 @@
 mod annotations;
 mod children;
 mod log_slots;
+mod scrape_jobs;
 mod templates;
 
 use std::{

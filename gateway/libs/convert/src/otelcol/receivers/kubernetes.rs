@@ -4,6 +4,7 @@ use super::scraping::{SCRAPER, TLS_FILES};
 use crate::{
     body::{BlockBody, GeneratedBlock},
     otelcol::{ComponentSource, parts},
+    prometheus::template_jobs::reject_discovery,
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
         group, ignored, inexact, map, moved, text, texts, unsupported,
@@ -206,7 +207,13 @@ fn convert_templates(converter: &mut Converter, creator: &YamlNode, body: &mut B
         }
         if !matches!(
             parts(&entry.key).0.replace('_', "").as_str(),
-            "filelog" | "httpcheck" | "nginx" | "postgresql" | "redis"
+            "filelog"
+                | "httpcheck"
+                | "nginx"
+                | "postgresql"
+                | "prometheus"
+                | "prometheussimple"
+                | "redis"
         ) {
             let message = format!(
                 "a template cannot start `{}`; use `discovery.kubernetes` instead",
@@ -218,6 +225,12 @@ fn convert_templates(converter: &mut Converter, creator: &YamlNode, body: &mut B
         let mut template = converter.convert(TEMPLATE, &entry.value);
         template.set("receiver", crate::body::quote(&entry.key));
         if let Some(config) = entry.value.get("config") {
+            let jobs = config
+                .get("config")
+                .and_then(|prometheus| prometheus.get("scrape_configs"));
+            for job in jobs.map(YamlNode::elements).unwrap_or_default() {
+                reject_discovery(converter, job);
+            }
             template.set(
                 "config",
                 format!("encoding.to_json({})", converter.any(config)),

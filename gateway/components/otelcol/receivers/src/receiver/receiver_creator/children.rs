@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     annotations::ReceiverRequest,
     log_slots::{LogSlots, key_of},
+    scrape_jobs::TemplateJobs,
 };
 use crate::{
     polling::scraper::{PodScraper, ScrapingReceiver},
@@ -55,7 +56,7 @@ impl Environment for EmptyEnvironment {
 }
 
 /// Runs a built receiver until the token is cancelled.
-type RunReceiver =
+pub(super) type RunReceiver =
     Box<dyn Fn(CancellationToken) -> BoxFuture<'static, Result<(), ComponentError>> + Send + Sync>;
 
 struct ChildReceiver {
@@ -231,6 +232,10 @@ impl PodReceivers {
             "postgresql" => {
                 self.scraper::<crate::receiver::postgresql::PostgresScraper>(request, ctx)
             }
+            "prometheus" | "prometheussimple" if request.is_template => decode::<TemplateJobs>(
+                request,
+            )?
+            .build_scrapers(&self.output, &request.attributes, &ctx),
             "redis" => self.scraper::<RedisScraper>(request, ctx),
             other => Err(CreateError::UnknownScraper(other.to_owned()).into()),
         }

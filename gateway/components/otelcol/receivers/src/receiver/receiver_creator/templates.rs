@@ -34,12 +34,21 @@ const VARIABLES: [&str; 16] = [
     "uid",
 ];
 
-const RECEIVER_TYPES: [&str; 5] = ["filelog", "httpcheck", "nginx", "postgresql", "redis"];
+const RECEIVER_TYPES: [&str; 7] = [
+    "filelog",
+    "httpcheck",
+    "nginx",
+    "postgresql",
+    "prometheus",
+    "prometheussimple",
+    "redis",
+];
 
 /// Starts a receiver for each pod, port or container that matches a rule.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct TemplateBlock {
-    /// `filelog`, `httpcheck`, `nginx`, `postgresql` or `redis`. Add `/NAME` to use a type twice.
+    /// `filelog`, `httpcheck`, `nginx`, `postgresql`, `prometheus`, `prometheus_simple` or `redis`.
+    /// Add `/NAME` to use a type twice.
     #[attr]
     receiver: String,
     /// The Collector's rule for endpoints whose `type` is `pod`, `port` or `pod.container`, such as
