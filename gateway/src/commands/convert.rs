@@ -70,7 +70,10 @@ fn convert_file(options: &ConvertOptions) -> Result<(), CommandError> {
             )?;
             write_file(path, &text)?;
         }
-        None => write_out(&text)?,
+        None => write_out(&super::label_history::add_marker(
+            options.source_format,
+            text,
+        ))?,
     }
     Ok(())
 }

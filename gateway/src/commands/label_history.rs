@@ -15,12 +15,41 @@ use std::{
 };
 
 use ::convert::Format;
+use clap::ValueEnum;
 use syntax::SourceFile;
 
 use self::identity::ComponentIdentity;
 use super::CommandError;
+use crate::cli::SourceFormat;
 
 const FILE_NAME: &str = "converted-labels.json";
+
+/// Starts the comment that enables the history for a file in Alloy syntax. The format follows.
+const MARKER: &str = "// corten:converted-from ";
+
+/// Marks a result that has no history of its own, so that `corten run` keeps one.
+pub(super) fn add_marker(format: SourceFormat, text: String) -> String {
+    match format
+        .to_possible_value()
+        .filter(|_| has_unstable_labels(&format.into()))
+    {
+        Some(name) => format!(
+            "{MARKER}{}\n// With the line above, components keep their queues and offsets if their labels change.\n\n{text}",
+            name.get_name()
+        ),
+        None => text,
+    }
+}
+
+fn find_marker(file: &SourceFile) -> Option<Format> {
+    let name = file
+        .text()
+        .lines()
+        .find_map(|line| line.trim_start_matches('\u{feff}').strip_prefix(MARKER))?;
+    SourceFormat::from_str(name.trim(), true)
+        .ok()
+        .map(Format::from)
+}
 
 /// Relabels the components of a converted file, and records their labels in `storage`.
 pub(super) fn keep_labels(
@@ -28,13 +57,18 @@ pub(super) fn keep_labels(
     storage: &Path,
     files: Vec<SourceFile>,
 ) -> Result<Vec<SourceFile>, CommandError> {
-    let (Some(format), Some(file)) = (format.filter(has_unstable_labels), files.first()) else {
+    let format = format.or_else(|| files.iter().find_map(find_marker));
+    let Some(format) = format.filter(has_unstable_labels) else {
         return Ok(files);
     };
+    // The load fails, and blocks that did not parse must not be recorded as removed.
+    if files.iter().any(|file| syntax::parse(file).1.has_errors()) {
+        return Ok(files);
+    }
 
     let path = storage.join(FILE_NAME);
     let previous = load_history(&path)?;
-    let (text, history) = restore_labels(format, file, &previous);
+    let (files, history) = relabel(format, &files, &previous);
     if history != previous
         && let Err(error) = write_history(&path, &history)
     {
@@ -45,7 +79,7 @@ pub(super) fn keep_labels(
         // A node that is upgraded with a full disk must start in order to deliver its backlog.
         tracing::error!("{message}; reload before you edit the configuration");
     }
-    Ok(vec![SourceFile::new(file.name(), text)])
+    Ok(files)
 }
 
 /// Gives the result of `corten convert` the labels of the file `output` that it replaces. From the
@@ -60,18 +94,18 @@ pub(super) fn keep_output_labels(
     if previous.is_empty() && output.is_file() {
         let replaced = fs::read(output)
             .map_err(|error| format!("cannot read {}: {error}", output.display()))?;
-        (_, previous) = restore_labels(format, &SourceFile::from_bytes("", &replaced), &[]);
+        (_, previous) = relabel(format, &[SourceFile::from_bytes("", &replaced)], &[]);
     }
     if previous.is_empty() || !has_unstable_labels(&format) {
         return Ok(text.to_owned());
     }
 
-    let (text, history) = restore_labels(format, &SourceFile::new("", text), &previous);
+    let (files, history) = relabel(format, &[SourceFile::new("", text)], &previous);
     if history != previous {
         write_history(&path, &history)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     }
-    Ok(text)
+    Ok(files.iter().map(SourceFile::text).collect())
 }
 
 /// Vector names all components, and Prometheus' endpoints find their queues by URL.
@@ -104,71 +138,84 @@ fn write_history(path: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
-/// Returns the relabelled text and the new history.
-fn restore_labels(
+/// Returns the relabelled files and the new history.
+fn relabel(
     format: Format,
-    file: &SourceFile,
+    files: &[SourceFile],
     previous: &[ComponentIdentity],
-) -> (String, Vec<ComponentIdentity>) {
-    let (tree, _) = syntax::parse(file);
-    let (blocks, mut history): (Vec<_>, Vec<_>) = tree
-        .body
-        .blocks()
-        // The Collector's exporters have names, but a receiver is labelled after its first pipeline.
-        .filter(|block| {
-            format != Format::Otelcol || block.name.dotted().starts_with("otelcol.receiver.")
-        })
-        .filter_map(|block| {
-            Some((
-                block,
-                ComponentIdentity::new(block, &tree.body, file.text())?,
-            ))
-        })
+) -> (Vec<SourceFile>, Vec<ComponentIdentity>) {
+    let (names, mut history): (Vec<_>, Vec<_>) = files
+        .iter()
+        .flat_map(|file| identify_components(format, file))
         .unzip();
     let removed = assign_labels(&mut history, previous);
 
-    let mut edits = Vec::new();
-    for (
-        block,
-        ComponentIdentity {
+    let mut replacements = Vec::new();
+    for (name, component) in names.iter().zip(&history) {
+        let ComponentIdentity {
             generated_label,
             label,
             ..
-        },
-    ) in blocks.iter().zip(&history)
-    {
+        } = component;
         if generated_label == label {
             continue;
         }
-        let name = block.name.dotted();
         tracing::info!(
             "{name}.{generated_label} runs as {name}.{label}, so that each component keeps its own queue and offsets"
         );
 
         for (before, after) in [
-            (" \"", "\" {"),
+            (" \"", "\""),
             (".", ".input"),
             (".", ".receiver"),
             (".", "\""),
         ] {
-            let old = format!("{name}{before}{generated_label}{after}");
-            edits.extend(file.text().match_indices(&old).map(|(start, _)| {
-                (
-                    start,
-                    start + old.len(),
-                    format!("{name}{before}{label}{after}"),
-                )
-            }));
+            replacements.push((
+                format!("{name}{before}{generated_label}{after}"),
+                format!("{name}{before}{label}{after}"),
+            ));
         }
     }
 
-    let mut text = file.text().to_owned();
-    edits.sort();
-    for (start, end, replacement) in edits.into_iter().rev() {
-        text.replace_range(start..end, &replacement);
-    }
     history.extend(removed);
-    (text, history)
+    let files = files
+        .iter()
+        .map(|file| replace_all(file, &replacements))
+        .collect();
+    (files, history)
+}
+
+/// Returns the name and identity of each component whose label may change.
+fn identify_components(format: Format, file: &SourceFile) -> Vec<(String, ComponentIdentity)> {
+    let (tree, _) = syntax::parse(file);
+    let mut components = Vec::new();
+    for block in tree.body.blocks() {
+        let name = block.name.dotted();
+        // The Collector's exporters have names, but a receiver is labelled after its first pipeline.
+        if (format != Format::Otelcol || name.starts_with("otelcol.receiver."))
+            && let Some(identity) = ComponentIdentity::new(block, &tree.body, file.text())
+        {
+            components.push((name, identity));
+        }
+    }
+    components
+}
+
+/// Applies the replacements at once, because two components can swap their labels.
+fn replace_all(file: &SourceFile, replacements: &[(String, String)]) -> SourceFile {
+    let mut edits = Vec::new();
+    for (old, new) in replacements {
+        let matches = file.text().match_indices(old.as_str());
+        edits.extend(matches.map(|(start, _)| (start, start + old.len(), new)));
+    }
+    edits.sort();
+    edits.dedup_by_key(|(start, ..)| *start);
+
+    let mut text = file.text().to_owned();
+    for (start, end, replacement) in edits.into_iter().rev() {
+        text.replace_range(start..end, replacement);
+    }
+    SourceFile::new(file.name(), text)
 }
 
 /// Pairs the most similar components first. Returns the previous ones that are left, whose labels

@@ -162,6 +162,43 @@ async fn backlog_stays_with_its_output_after_an_upgrade_and_edits() {
 }
 
 #[tokio::test]
+async fn backlog_stays_with_its_output_after_converting_to_stdout_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let audit = BulkBackend::start().await;
+    let partner = BulkBackend::start().await;
+    let port = free_address().port();
+    let convert_matches = |matches: String| {
+        let source = format!(
+            "<source>;@type http;bind 127.0.0.1;port {port};format none;</source>;{matches}"
+        );
+        fs::write(directory.join("fluent.conf"), source.replace(';', "\n")).unwrap();
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_corten"))
+            .args(["convert", "-f", "fluentd", "fluent.conf"])
+            .current_dir(directory)
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+
+    audit.is_down.store(true, Ordering::SeqCst);
+    let gateway = start(
+        directory,
+        "alloy",
+        &convert_matches(audit.fluentd_match("audit")),
+    )
+    .await;
+    assert_eq!(post(port, "audit", "login").await, 200);
+    gateway.kill().await.unwrap();
+
+    audit.is_down.store(false, Ordering::SeqCst);
+    let edited = convert_matches(partner.fluentd_match("partner") + &audit.fluentd_match("audit"));
+    let _gateway = start(directory, "alloy", &edited).await;
+    assert_eq!(post(port, "partner", "order").await, 200);
+    partner.assert_messages(&["order"]).await;
+    audit.assert_messages(&["login"]).await;
+}
+
+#[tokio::test]
 async fn new_filebeat_path_keeps_offsets() {
     let directory = tempfile::tempdir().unwrap();
     let backend = BulkBackend::start().await;
