@@ -103,13 +103,23 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     let mut body = BlockBody::default();
     for instance in instances(root, "metrics") {
         converter.convert(METRICS, instance);
-        let prefix = format!("metrics_{}", name(&mut converter, instance));
-        prometheus::add(&mut converter, &metrics(root, instance), &prefix, &mut body);
+        let prefix = format!("metrics_{}", instance_name(&mut converter, instance));
+        prometheus::add(
+            &mut converter,
+            &build_prometheus_config(root, instance),
+            &prefix,
+            &mut body,
+        );
     }
     for instance in instances(root, "logs") {
         converter.convert(LOGS, instance);
-        let prefix = format!("logs_{}", name(&mut converter, instance));
-        promtail::add(&mut converter, &logs(root, instance), &prefix, &mut body);
+        let prefix = format!("logs_{}", instance_name(&mut converter, instance));
+        promtail::add(
+            &mut converter,
+            &build_promtail_config(root, instance),
+            &prefix,
+            &mut body,
+        );
     }
     integrations::convert(&mut converter, root, &mut body);
     let all = instances(root, "traces");
@@ -122,7 +132,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         };
         otelcol::add(&mut converter, &collector, prefix, &mut body);
     }
-    server(&mut converter, root, &mut body);
+    convert_server(&mut converter, root, &mut body);
     (converter, body)
 }
 
@@ -132,7 +142,7 @@ fn instances<'a>(root: &'a YamlNode, section: &str) -> &'a [YamlNode] {
     configs.map(YamlNode::elements).unwrap_or_default()
 }
 
-fn name<'a>(converter: &mut Converter, instance: &'a YamlNode) -> &'a str {
+fn instance_name<'a>(converter: &mut Converter, instance: &'a YamlNode) -> &'a str {
     let name = instance.text_of("name");
     if name.is_empty() {
         let message = "this Grafana Agent instance requires a `name`";
@@ -162,7 +172,7 @@ fn defaults(root: &YamlNode) -> Option<YamlNode> {
     Some(global)
 }
 
-fn metrics(root: &YamlNode, instance: &YamlNode) -> YamlNode {
+fn build_prometheus_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     let write = own_or_global(root, "metrics", instance, "remote_write");
     YamlNode::map(
         instance.line,
@@ -177,7 +187,7 @@ fn metrics(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     )
 }
 
-fn logs(root: &YamlNode, instance: &YamlNode) -> YamlNode {
+fn build_promtail_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     let logs = root.get("logs");
     let folder = logs
         .and_then(|logs| logs.get("positions_directory"))
@@ -188,7 +198,7 @@ fn logs(root: &YamlNode, instance: &YamlNode) -> YamlNode {
             folder.trim_end_matches('/'),
             instance.text_of("name")
         );
-        let file = YamlNode::of(instance.line, &file);
+        let file = YamlNode::string(instance.line, &file);
         YamlNode::map(instance.line, [("filename".to_owned(), Some(file))])
     });
     let own = |key: &str| (key.to_owned(), instance.get(key).cloned());
@@ -215,7 +225,7 @@ fn logs(root: &YamlNode, instance: &YamlNode) -> YamlNode {
 }
 
 /// Converts the `server` section.
-fn server(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
+fn convert_server(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
     const LOGGING: &[FieldMapping] = &[
         text("log_level").named("level").default("info"),
         text("log_format").named("format").default("logfmt"),
@@ -243,9 +253,9 @@ fn server(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
     }
     converter.convert(SERVER, server);
     for (name, fields) in [("logging", LOGGING), ("http", HTTP)] {
-        let made = converter.part(fields, server);
-        if !made.is_empty() {
-            body.block(name, made);
+        let arguments = converter.part(fields, server);
+        if !arguments.is_empty() {
+            body.block(name, arguments);
         }
     }
 }

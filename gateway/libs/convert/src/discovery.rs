@@ -314,7 +314,8 @@ pub(crate) fn components(
     except: Option<&str>,
     mut finish: impl FnMut(&str, &YamlNode, &mut BlockBody),
 ) -> (Vec<GeneratedBlock>, Vec<String>) {
-    let (mut blocks, mut targets) = (Vec::new(), Vec::new());
+    let mut blocks = Vec::new();
+    let mut targets = Vec::new();
     // Several keys can become the same component.
     let mut counts: HashMap<&str, usize> = HashMap::new();
     for kind in KINDS.iter().filter(|kind| except != Some(kind.key)) {

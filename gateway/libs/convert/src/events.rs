@@ -39,7 +39,7 @@ pub(crate) fn name(path: &str) -> String {
     if path == "file" {
         return "filename".to_owned();
     }
-    let name = plain(path);
+    let name = replace_invalid_characters(path);
     let name = name.trim_matches('_');
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         format!("_{name}")
@@ -50,7 +50,7 @@ pub(crate) fn name(path: &str) -> String {
 
 /// Sanitises a user-defined label name.
 pub(crate) fn label_name(name: &str) -> String {
-    let name = plain(name);
+    let name = replace_invalid_characters(name);
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         format!("_{name}")
     } else {
@@ -59,7 +59,7 @@ pub(crate) fn label_name(name: &str) -> String {
 }
 
 /// Replaces the characters that are invalid in a label name.
-fn plain(text: &str) -> String {
+fn replace_invalid_characters(text: &str) -> String {
     let character = |character: char| {
         if character.is_ascii_alphanumeric() {
             character
@@ -239,7 +239,7 @@ pub(crate) fn rules<'a>(
             }
         };
         let (start, meta) = known.iter().find(fits)?;
-        let from = format!("{meta}{}", plain(&path[start.len()..]));
+        let from = format!("{meta}{}", replace_invalid_characters(&path[start.len()..]));
         Some(rule(&from, &name(path)))
     };
     read.into_iter().filter_map(found).collect()

@@ -255,14 +255,14 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         output.inherit(yaml::MapEntry {
             key: "match".to_owned(),
             line,
-            value: YamlNode::of(line, "*"),
+            value: YamlNode::string(line, "*"),
         });
     }
     let parsers = list(root, "parsers");
     let mut pipeline = FluentBitPipeline {
-        inputs: parts(&inputs),
-        filters: parts(&filters),
-        outputs: parts(&outputs),
+        inputs: label_plugins(&inputs),
+        filters: label_plugins(&filters),
+        outputs: label_plugins(&outputs),
         parsers: &parsers,
         read: BTreeSet::new(),
         wiring: PipelineWiring::default(),
@@ -275,7 +275,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     }
     check_routing(&pipeline, &mut converter);
     let mut body = BlockBody::default();
-    logging(root, &mut converter, &mut body);
+    convert_logging(root, &mut converter, &mut body);
     inputs::convert(&mut pipeline, &mut converter);
     filters::unused(&pipeline, &mut converter);
     outputs::convert(&mut pipeline, &mut converter);
@@ -311,7 +311,7 @@ fn check_routing(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
 }
 
 /// Labels each plugin instance with its alias or plugin name, plus a number if that is not unique.
-fn parts(settings: &[YamlNode]) -> Vec<FluentBitPlugin<'_>> {
+fn label_plugins(settings: &[YamlNode]) -> Vec<FluentBitPlugin<'_>> {
     let mut parts: Vec<FluentBitPlugin<'_>> = Vec::new();
     for settings in settings {
         let plugin = settings.text_of("name").to_lowercase();
@@ -336,7 +336,7 @@ fn parts(settings: &[YamlNode]) -> Vec<FluentBitPlugin<'_>> {
     parts
 }
 
-fn logging(root: &YamlNode, converter: &mut Converter, body: &mut BlockBody) {
+fn convert_logging(root: &YamlNode, converter: &mut Converter, body: &mut BlockBody) {
     let Some(service) = root.get("service") else {
         return;
     };

@@ -172,7 +172,7 @@ impl ComponentList {
         mut body: BlockBody,
         next: &[String],
     ) -> NextInputs {
-        body.block("output", output(next));
+        body.block("output", build_output(next));
         self.add(component, label, body)
     }
 
@@ -214,7 +214,7 @@ impl ComponentList {
             let mut route = BlockBody::default();
             route.set("context", quote("log"));
             route.set("condition", strings::expression(&condition));
-            route.block("output", output(&next));
+            route.block("output", build_output(&next));
             routes.block("route", route);
         }
         if routes.is_empty() {
@@ -254,19 +254,19 @@ impl ComponentList {
     }
 }
 
-fn output(next: &[String]) -> BlockBody {
+fn build_output(next: &[String]) -> BlockBody {
     let mut output = BlockBody::default();
     output.set("logs", list(next));
     output
 }
 
 /// The number of outputs in a directive that send events back to the start of their label.
-fn rewriters(directive: &Directive) -> usize {
+fn count_rewriters(directive: &Directive) -> usize {
     match directive.plugin() {
         "copy" => directive
             .sections(&["store"])
             .into_iter()
-            .map(rewriters)
+            .map(count_rewriters)
             .sum(),
         plugin => usize::from(plugin == "rewrite_tag_filter" && directive.text("@label").is_none()),
     }
@@ -304,8 +304,8 @@ impl<'a> EventRouter<'a> {
         }
         // The graph cannot have a cycle, so each rewrite of a tag leads to another copy of the rules.
         let mut next = self.rules(&rules, &[]);
-        if let Some(first) = rules.iter().find(|rule| rewriters(rule) > 0) {
-            let count: usize = rules.iter().copied().map(rewriters).sum();
+        if let Some(first) = rules.iter().find(|rule| count_rewriters(rule) > 0) {
+            let count: usize = rules.iter().copied().map(count_rewriters).sum();
             let rewrites = REWRITES_MAX.min(count + 1);
             first.report(DiagnosticLevel::Warning, &format!("an event is dropped if its tag is rewritten more than {rewrites} times in this label; `@label` on the output avoids the limit"));
             for _ in 0..rewrites {
@@ -416,7 +416,8 @@ impl<'a> EventRouter<'a> {
                     DiagnosticLevel::Warning,
                     "`stdout` prints events in the format of `otelcol.exporter.debug`",
                 );
-                let (label, mut body) = (self.components.label(directive), BlockBody::default());
+                let label = self.components.label(directive);
+                let mut body = BlockBody::default();
                 body.set("verbosity", quote("normal"));
                 self.components.add("otelcol.exporter.debug", &label, body)
             }

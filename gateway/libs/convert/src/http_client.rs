@@ -70,17 +70,17 @@ pub(crate) const TRANSPORT: &[FieldMapping] = &[
     block("tls_config", TLS),
     boolean("follow_redirects").default("true"),
     boolean("enable_http2").default("true"),
-    custom("http_headers", headers),
+    custom("http_headers", convert_headers),
 ];
 
 const CREDENTIALS: &[FieldMapping] = &[
     block("basic_auth", BASIC_AUTH),
     block("authorization", AUTHORIZATION),
     custom("bearer_token", |converter, client, body| {
-        bearer(converter, client, "bearer_token", "credentials", body)
+        convert_bearer(converter, client, "bearer_token", "credentials", body)
     }),
     custom("bearer_token_file", |converter, client, body| {
-        bearer(
+        convert_bearer(
             converter,
             client,
             "bearer_token_file",
@@ -91,7 +91,7 @@ const CREDENTIALS: &[FieldMapping] = &[
 ];
 
 /// Converts the deprecated bearer token keys to `authorization`, as Prometheus does.
-fn bearer(
+fn convert_bearer(
     converter: &mut Converter,
     client: &YamlNode,
     key: &str,
@@ -106,7 +106,7 @@ fn bearer(
     }
 }
 
-fn headers(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+fn convert_headers(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     const HEADER: &[FieldMapping] = &[
         elsewhere("values"),
         elsewhere("secrets"),

@@ -107,7 +107,7 @@ impl ConversionResult {
 
     /// Formats the diagnostics, one per line, followed by a summary.
     pub fn report(&self, bypass_errors: bool) -> String {
-        let said = self
+        let lines = self
             .diagnostics
             .iter()
             .map(|diagnostic| format!("{diagnostic}\n"));
@@ -119,7 +119,7 @@ impl ConversionResult {
                  an incomplete configuration."
             }
         };
-        said.chain([format!("{end}\n")]).collect()
+        lines.chain([format!("{end}\n")]).collect()
     }
 
     fn has(&self, level: DiagnosticLevel) -> bool {

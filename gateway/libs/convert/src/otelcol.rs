@@ -122,7 +122,7 @@ const OWN_LOGS: &str = "Corten's own logs are not exported; set `write_to` in th
 struct CollectorPipeline {
     group: String,
     /// The scope of its processors: the group, or the pipeline itself.
-    place: String,
+    processor_scope: String,
     signal: String,
     receivers: Vec<String>,
     processors: Vec<String>,
@@ -178,7 +178,7 @@ fn convert_with(
     converter.convert(FILE, root);
     check_pipelines(&mut converter, root);
     let mut body = BlockBody::default();
-    logging(converter.variables, root, &mut body);
+    convert_logging(converter.variables, root, &mut body);
     add(&mut converter, root, "", &mut body);
     body.set_origins(
         0,
@@ -220,7 +220,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         exists: converter.exists,
         root,
         prefix,
-        all: read(converter, root, &service),
+        all: read_pipelines(converter, root, &service),
         names: RefCell::default(),
         labels: RefCell::default(),
     };
@@ -257,7 +257,11 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
 }
 
 /// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
-fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<CollectorPipeline> {
+fn read_pipelines(
+    converter: &mut Converter,
+    root: &YamlNode,
+    service: &YamlNode,
+) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
     let has_profiles = profiles::are_convertible(converter, root, service);
     for entry in service
@@ -284,7 +288,8 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
                 .filter_map(|id| id.text().map(str::to_owned))
                 .collect::<Vec<_>>()
         };
-        let (receivers, exporters) = (ids("receivers"), ids("exporters"));
+        let receivers = ids("receivers");
+        let exporters = ids("exporters");
         if receivers.is_empty() || exporters.is_empty() {
             let message = format!(
                 "the pipeline `{}` has no receiver or no exporter",
@@ -296,21 +301,23 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
         }
         pipelines.push(CollectorPipeline {
             group: group.to_owned(),
-            place: group.to_owned(),
+            processor_scope: group.to_owned(),
             signal: signal.to_owned(),
             receivers,
             processors: ids("processors"),
             exporters,
         });
     }
-    let place = |signal: &str| {
+    let signal_rank = |signal: &str| {
         SIGNALS
             .iter()
             .position(|known| *known == signal)
             .unwrap_or(SIGNALS.len())
     };
-    pipelines.sort_by(|a, b| (&a.group, place(&a.signal)).cmp(&(&b.group, place(&b.signal))));
-    part(
+    pipelines.sort_by(|a, b| {
+        (&a.group, signal_rank(&a.signal)).cmp(&(&b.group, signal_rank(&b.signal)))
+    });
+    break_cycles(
         &mut pipelines,
         root.get("connectors").unwrap_or(&YamlNode::default()),
     );
@@ -319,7 +326,7 @@ fn read(converter: &mut Converter, root: &YamlNode, service: &YamlNode) -> Vec<C
 
 /// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
 /// feeds it through a connector. Sharing it would create a cycle.
-fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
+fn break_cycles(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
     let loops = |to: &CollectorPipeline| {
         pipelines.iter().any(|from| {
             let connects =
@@ -333,18 +340,18 @@ fn part(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
     for (pipeline, own) in pipelines.iter_mut().zip(own) {
         // Profiles often pass the same processors in another order, which would also be a cycle.
         if own || pipeline.signal == profiles::SIGNAL {
-            separate(pipeline);
+            separate_processors(pipeline);
         }
     }
     // Pipelines may also list their processors in different orders.
     if cycles::has_cycle(pipelines, connectors) {
-        pipelines.iter_mut().for_each(separate);
+        pipelines.iter_mut().for_each(separate_processors);
     }
 }
 
-fn separate(pipeline: &mut CollectorPipeline) {
+fn separate_processors(pipeline: &mut CollectorPipeline) {
     let parts = [pipeline.group.as_str(), pipeline.signal.as_str()];
-    pipeline.place = parts.join("_").trim_start_matches('_').to_owned();
+    pipeline.processor_scope = parts.join("_").trim_start_matches('_').to_owned();
 }
 
 /// Splits an ID such as `otlp/eu` into its type and name.
@@ -408,7 +415,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ),
 ];
 
-fn alternative(id: &str) -> &'static str {
+fn suggest_alternative(id: &str) -> &'static str {
     // Newer type names separate words with underscores.
     let word = |kind: &str| kind.replace('_', "");
     let kind = word(parts(id).0);
@@ -434,7 +441,7 @@ impl PipelineBuilder<'_> {
                 .iter()
                 .filter(move |pipeline| pipeline.group == group)
         };
-        for id in unique(here().flat_map(|pipeline| &pipeline.receivers)) {
+        for id in deduplicate_ids(here().flat_map(|pipeline| &pipeline.receivers)) {
             if parts(id).0 != "nop" && !self.is_connector(id) && !used.contains(id) {
                 used.push(id.clone());
                 let next = |signal: &str| self.after_source(id, signal);
@@ -448,10 +455,10 @@ impl PipelineBuilder<'_> {
                 );
             }
         }
-        for place in unique(here().map(|pipeline| &pipeline.place)) {
-            self.processors(converter, place, body);
+        for processor_scope in deduplicate_ids(here().map(|pipeline| &pipeline.processor_scope)) {
+            self.processors(converter, processor_scope, body);
         }
-        let exporters = || unique(here().flat_map(|pipeline| &pipeline.exporters));
+        let exporters = || deduplicate_ids(here().flat_map(|pipeline| &pipeline.exporters));
         for id in exporters().into_iter().filter(|id| !self.is_connector(id)) {
             if self.exporter_group(group, id) != group {
                 continue;
@@ -480,13 +487,13 @@ impl PipelineBuilder<'_> {
         }
     }
 
-    fn processors(&self, converter: &mut Converter, place: &str, body: &mut BlockBody) {
+    fn processors(&self, converter: &mut Converter, processor_scope: &str, body: &mut BlockBody) {
         let here = || {
             self.all
                 .iter()
-                .filter(move |pipeline| pipeline.place == place)
+                .filter(move |pipeline| pipeline.processor_scope == processor_scope)
         };
-        for id in unique(here().flat_map(|pipeline| &pipeline.processors)) {
+        for id in deduplicate_ids(here().flat_map(|pipeline| &pipeline.processors)) {
             let next = |signal: &str| {
                 let pipeline = here().find(|pipeline| pipeline.signal == signal);
                 let at = |pipeline: &CollectorPipeline| {
@@ -496,7 +503,7 @@ impl PipelineBuilder<'_> {
                 next.unwrap_or_default()
             };
             let known = ("processors", processors::ALL);
-            self.component(converter, known, place, id, &next, body);
+            self.component(converter, known, processor_scope, id, &next, body);
         }
     }
 
@@ -521,15 +528,15 @@ impl PipelineBuilder<'_> {
         let Some(component) = self::known(known, id) else {
             let message = format!(
                 "`{id}` is not converted: there is no equivalent component; {}",
-                alternative(id)
+                suggest_alternative(id)
             );
             converter.report.error(entry.line, message);
             return;
         };
-        if !converter.has(component.component, entry, alternative(id)) {
+        if !converter.has(component.component, entry, suggest_alternative(id)) {
             return;
         }
-        let mut made = converter.convert(component.fields, &entry.value);
+        let mut arguments = converter.convert(component.fields, &entry.value);
         let label = self.label(component, group, id);
         let mut blocks = BlockBody::default();
         if let Some(companions) = component.companions {
@@ -538,14 +545,14 @@ impl PipelineBuilder<'_> {
                 settings: &entry.value,
                 label: &label,
             };
-            let companions = companions(converter, &source, &mut made);
+            let companions = companions(converter, &source, &mut arguments);
             companions.into_iter().for_each(|block| blocks.push(block));
         }
         if component.component == failover::CONNECTOR.component {
-            made.append(self.priority_levels(converter, id, &entry.value));
+            arguments.append(self.priority_levels(converter, id, &entry.value));
         }
         if component.component == routing::CONNECTOR.component {
-            made.append(self.routes(converter, id, &entry.value));
+            arguments.append(self.routes(converter, id, &entry.value));
         }
         if !component.signals.is_empty() {
             for signal in SIGNALS {
@@ -569,9 +576,9 @@ impl PipelineBuilder<'_> {
                     output.set(signal, list(&consumers));
                 }
             }
-            made.block("output", output);
+            arguments.block("output", output);
         }
-        blocks.push(GeneratedBlock::new(component.component, &label, made));
+        blocks.push(GeneratedBlock::new(component.component, &label, arguments));
         self.names.borrow_mut().add(section, id, &blocks);
         blocks.set_origins(0, entry.line);
         body.append(blocks);
@@ -641,7 +648,7 @@ impl PipelineBuilder<'_> {
         let mut rest = pipeline.processors.iter().skip(at);
         let next = rest.find_map(|id| Some((self.find(processors::ALL, id)?, id)));
         if let Some((component, id)) = next {
-            return vec![input(component, &pipeline.place, id)];
+            return vec![input(component, &pipeline.processor_scope, id)];
         }
         let exporters = pipeline.exporters.iter().filter_map(|id| {
             if self.is_connector(id) {
@@ -662,7 +669,7 @@ impl PipelineBuilder<'_> {
     }
 }
 
-fn unique<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
+fn deduplicate_ids<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
     let mut found = Vec::new();
     for id in ids {
         if !found.contains(&id) {
@@ -672,7 +679,7 @@ fn unique<'a>(ids: impl Iterator<Item = &'a String>) -> Vec<&'a String> {
     found
 }
 
-fn logging(variables: VariableSyntax, root: &YamlNode, body: &mut BlockBody) {
+fn convert_logging(variables: VariableSyntax, root: &YamlNode, body: &mut BlockBody) {
     let telemetry = root
         .get("service")
         .and_then(|service| service.get("telemetry"));

@@ -114,7 +114,7 @@ const JOB: &[FieldMapping] = &[
 pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
-    server(&mut converter, root);
+    convert_server(&mut converter, root);
     let mut body = BlockBody::default();
     add(&mut converter, root, "", &mut body);
     (converter, body)
@@ -155,7 +155,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
     writes.into_iter().for_each(|write| body.push(write));
 }
 
-fn server(converter: &mut Converter, root: &YamlNode) {
+fn convert_server(converter: &mut Converter, root: &YamlNode) {
     for entry in root
         .get("server")
         .map(YamlNode::entries)
@@ -281,7 +281,7 @@ impl JobConversion<'_> {
         if self.body.ids().all(|id| !id.starts_with("loki.process.")) {
             let mut process = BlockBody::default();
             process.set("forward_to", list(&self.receivers));
-            let limits = limits(converter, self.root);
+            let limits = convert_limits(converter, self.root);
             let stages = self.node.get("pipeline_stages");
             if !limits.is_empty() || stages.is_some_and(|stages| !stages.elements().is_empty()) {
                 process.append(limits);
@@ -325,7 +325,7 @@ fn this_node() -> BlockBody {
 }
 
 /// Converts `limits_config` to stages that run first in each job.
-fn limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
+fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
     const RATE: &[FieldMapping] = &[
         number("readline_rate")
             .named("rate")

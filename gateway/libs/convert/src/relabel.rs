@@ -14,14 +14,14 @@ pub(crate) const RULE: &[FieldMapping] = &[
     text("regex").default("(.*)"),
     number("modulus"),
     text("target_label"),
-    custom("replacement", replacement),
+    custom("replacement", convert_replacement),
     // Actions are case-insensitive in Prometheus.
     word("action").default("replace"),
 ];
 
 /// If the regular expression has named groups, `${name}` is a group reference rather than a
 /// variable, except in the Collector, where it must be escaped.
-fn replacement(converter: &mut Converter, rule: &YamlNode, body: &mut BlockBody) {
+fn convert_replacement(converter: &mut Converter, rule: &YamlNode, body: &mut BlockBody) {
     let text = rule
         .get("replacement")
         .and_then(|value| converter.source_text(value))

@@ -85,7 +85,7 @@ impl VariableSyntax {
             let inner = text
                 .strip_prefix('$')
                 .filter(|_| matches!(self, Self::Shell | Self::Vector))?;
-            let (name, after) = name(inner)?;
+            let (name, after) = parse_name(inner)?;
             let default = String::new();
             return Some((ScalarPart::Variable { name, default }, after));
         };
@@ -93,7 +93,7 @@ impl VariableSyntax {
             Self::Collector => inner.strip_prefix("env:").unwrap_or(inner),
             _ => inner,
         };
-        let (name, after) = name(inner)?;
+        let (name, after) = parse_name(inner)?;
         let (default, after) = up_to_brace(after)?;
         let default = match (default.strip_prefix(':'), self) {
             _ if default.is_empty() => default,
@@ -131,7 +131,7 @@ fn up_to_brace(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses a variable name and returns the remaining input.
-fn name(text: &str) -> Option<(String, &str)> {
+fn parse_name(text: &str) -> Option<(String, &str)> {
     let end = text.find(|character: char| !(character.is_ascii_alphanumeric() || character == '_'));
     let (name, after) = text.split_at(end.unwrap_or(text.len()));
     // `${1}` is a capture group reference.

@@ -240,15 +240,15 @@ impl Converter {
 
     /// Whether a component is available. If not, reports an error with an alternative.
     pub(crate) fn has(&mut self, component: &str, entry: &MapEntry, alternative: &str) -> bool {
-        let there = (self.exists)(component);
-        if !there {
+        let is_available = (self.exists)(component);
+        if !is_available {
             let key = &entry.key;
             let message = format!(
                 "`{key}` is not converted: this version has no `{component}`; {alternative}"
             );
             self.report.error(entry.line, message);
         }
-        there
+        is_available
     }
 
     /// Returns a value that determines the structure of the result. It is an error if it is a
@@ -488,8 +488,8 @@ impl Converter {
             FieldKind::Number => scalar::number(text),
             FieldKind::Bool => scalar::boolean(text).map(|is| is.to_string()),
             FieldKind::Duration => scalar::duration(text).map(|text| quote(&text)),
-            FieldKind::Bytes => size(text),
-            FieldKind::Mebibytes => size(&format!("{text}MiB")),
+            FieldKind::Bytes => convert_size(text),
+            FieldKind::Mebibytes => convert_size(&format!("{text}MiB")),
             _ => None,
         }
     }
@@ -535,7 +535,8 @@ impl Converter {
     ) -> String {
         let mut list = String::from("[\n");
         for statement in statements {
-            let (expression, text) = (self.text(statement), statement.text().unwrap_or_default());
+            let expression = self.text(statement);
+            let text = statement.text().unwrap_or_default();
             let is_plain = !text.contains(|it: char| it == '`' || it.is_control());
             if is_plain && expression == quote(text) {
                 list.push_str(&format!("`{text}`,\n"));
@@ -602,7 +603,7 @@ pub(crate) fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
     }
 }
 
-fn size(text: &str) -> Option<String> {
+fn convert_size(text: &str) -> Option<String> {
     let size: syntax::ByteSize = text.parse().ok()?;
     Some(quote(&size.to_string()))
 }

@@ -43,7 +43,7 @@ const ZONES: [&str; 2] = ["Z07:00", "-0700"];
 /// Adds a stage that sets the timestamp from an extracted value. Returns `false` if the format is
 /// unsupported.
 pub(crate) fn stage(source: &str, format: &str, stages: &mut BlockBody) -> bool {
-    let Some((first, others)) = layouts(format) else {
+    let Some((first, others)) = list_layouts(format) else {
         return false;
     };
     let mut stage = BlockBody::default();
@@ -59,14 +59,15 @@ pub(crate) fn stage(source: &str, format: &str, stages: &mut BlockBody) -> bool 
 }
 
 /// Returns the most likely layout for a format and its fallbacks.
-fn layouts(format: &str) -> Option<(String, Vec<String>)> {
+fn list_layouts(format: &str) -> Option<(String, Vec<String>)> {
     match format {
         "%s" => return Some(("Unix".to_owned(), Vec::new())),
         "%+" => return Some(("RFC3339Nano".to_owned(), Vec::new())),
         _ => {}
     }
     let mut layout = String::new();
-    let (mut rest, mut zone) = (format, None);
+    let mut rest = format;
+    let mut zone = None;
     while let Some(character) = rest.chars().next() {
         if let Some((mark, go)) = LAYOUT.iter().find(|(mark, _)| rest.starts_with(mark)) {
             layout.push_str(go);
@@ -115,14 +116,14 @@ mod tests {
                 Some("2006-01-02T15:04:05-0700"),
             ),
         ] {
-            let (first, others) = layouts(format).unwrap();
+            let (first, others) = list_layouts(format).unwrap();
             assert_eq!(
                 (&*first, others.first().map(|text| &**text)),
                 (expected, other)
             );
         }
         for format in ["%Q", "%Y 1", "%z%z", "%"] {
-            assert_eq!(layouts(format), None, "{format}");
+            assert_eq!(list_layouts(format), None, "{format}");
         }
     }
 }

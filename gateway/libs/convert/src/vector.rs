@@ -223,7 +223,8 @@ impl<'a> VectorTopology<'a> {
                 } else {
                     continue;
                 };
-                let (key, path) = (&part.key, events::display(&path));
+                let key = &part.key;
+                let path = events::display(&path);
                 let message = format!("`{key}` uses the field `{path}`, {problem}");
                 converter.report.error(part.line, message);
             }
@@ -286,7 +287,8 @@ impl<'a> VectorTopology<'a> {
 
     /// Returns the types of a component's upstream sources.
     fn source_kinds(&self, part: &'a MapEntry) -> BTreeSet<&'a str> {
-        let (mut parts, mut kinds) = (vec![part], BTreeSet::new());
+        let mut parts = vec![part];
+        let mut kinds = BTreeSet::new();
         let mut next = 0;
         while let Some(part) = parts.get(next).copied() {
             next += 1;

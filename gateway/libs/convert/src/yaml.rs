@@ -122,7 +122,8 @@ const MASKS: [(char, char); 4] = [
 /// Like [`read`], for a program that substitutes `${NAME}` before parsing. A variable may then
 /// appear unquoted where its braces are not valid YAML, as in `[${NAME}]`.
 pub(crate) fn read_with_variables(text: &str) -> Result<YamlNode, SyntaxError> {
-    let (mut masked, mut rest) = (String::new(), text);
+    let mut masked = String::new();
+    let mut rest = text;
     while let Some(start) = rest.find("${") {
         let (before, variable) = rest.split_at(start);
         let length = match variable.find(['}', '\n', '"', '\'']) {
@@ -140,11 +141,11 @@ pub(crate) fn read_with_variables(text: &str) -> Result<YamlNode, SyntaxError> {
     }
     masked.push_str(rest);
     let mut root = read(&masked)?;
-    unmask(&mut root);
+    unmask_variables(&mut root);
     Ok(root)
 }
 
-fn unmask(node: &mut YamlNode) {
+fn unmask_variables(node: &mut YamlNode) {
     let restore = |text: &mut String| {
         let original = |it| {
             MASKS
@@ -156,11 +157,11 @@ fn unmask(node: &mut YamlNode) {
     };
     match &mut node.content {
         NodeContent::Scalar { text, .. } => restore(text),
-        NodeContent::List(elements) => elements.iter_mut().for_each(unmask),
+        NodeContent::List(elements) => elements.iter_mut().for_each(unmask_variables),
         NodeContent::Map(entries) => {
             for entry in entries {
                 restore(&mut entry.key);
-                unmask(&mut entry.value);
+                unmask_variables(&mut entry.value);
             }
         }
     }
@@ -333,14 +334,14 @@ impl<'a> YamlComposer<'a> {
             }
         }
         for map in merged {
-            merge(map, &mut entries)?;
+            merge_entries(map, &mut entries)?;
         }
         Ok(NodeContent::Map(entries))
     }
 }
 
 /// Merges a map or a list of maps, without overwriting existing keys.
-fn merge(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), SyntaxError> {
+fn merge_entries(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), SyntaxError> {
     match from.content {
         NodeContent::Map(others) => {
             for entry in others {
@@ -350,7 +351,9 @@ fn merge(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), SyntaxError>
             }
             Ok(())
         }
-        NodeContent::List(maps) => maps.into_iter().try_for_each(|map| merge(map, entries)),
+        NodeContent::List(maps) => maps
+            .into_iter()
+            .try_for_each(|map| merge_entries(map, entries)),
         NodeContent::Scalar { .. } => Err(SyntaxError::new(
             from.line,
             "`<<` requires a map or a list of maps",
@@ -368,8 +371,9 @@ impl YamlNode {
     }
 
     /// Creates a quoted string.
-    pub(crate) fn of(line: usize, text: &str) -> Self {
-        let (text, plain) = (text.to_owned(), false);
+    pub(crate) fn string(line: usize, text: &str) -> Self {
+        let text = text.to_owned();
+        let plain = false;
         let content = NodeContent::Scalar { text, plain };
         Self { line, content }
     }
@@ -524,7 +528,7 @@ mod tests {
         assert_eq!(write(&read(&written).unwrap()), written);
         assert!(written.contains("c: '4'\n"), "{written}");
         assert!(written.contains("d: 4\n"), "{written}");
-        assert_eq!(write(&YamlNode::of(1, "it's")), " 'it''s'\n");
+        assert_eq!(write(&YamlNode::string(1, "it's")), " 'it''s'\n");
     }
 
     #[test]

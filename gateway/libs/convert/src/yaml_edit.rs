@@ -14,7 +14,7 @@ impl YamlNode {
         use serde_json::Value;
         let child = |value: &Value| Self::from_json(line, value);
         match value {
-            Value::String(text) => Self::of(line, text),
+            Value::String(text) => Self::string(line, text),
             Value::Array(values) => Self::sequence(line, values.iter().map(child).collect()),
             Value::Object(fields) => Self::map(
                 line,
@@ -51,7 +51,7 @@ impl YamlNode {
     pub(crate) fn set_default(&mut self, key: &str, text: &str) {
         let is_section = self.is_null() || matches!(self.content, NodeContent::Map(_));
         if is_section && self.get(key).is_none() {
-            self.overlay_at(&[key], Self::of(self.line, text));
+            self.overlay_at(&[key], Self::string(self.line, text));
         }
     }
 

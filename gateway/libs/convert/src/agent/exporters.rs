@@ -57,7 +57,7 @@ const APACHE: &[FieldMapping] = &[
 const BLACKBOX: &[FieldMapping] = &[
     text("config_file"),
     custom("blackbox_config", |converter, settings, body| {
-        embed(converter, settings, "blackbox_config", body);
+        embed_yaml(converter, settings, "blackbox_config", body);
     }),
     any("blackbox_targets").named("targets"),
     custom("probe_timeout_offset", |converter, settings, body| {
@@ -77,7 +77,7 @@ const BLACKBOX: &[FieldMapping] = &[
 ];
 
 /// Converts a nested exporter configuration to an inline YAML string.
-fn embed(converter: &mut Converter, settings: &YamlNode, key: &str, body: &mut BlockBody) {
+fn embed_yaml(converter: &mut Converter, settings: &YamlNode, key: &str, body: &mut BlockBody) {
     if let Some(inner) = settings.get(key) {
         let text = yaml::write(inner);
         body.set("config", converter.variables.expression(&text));
@@ -600,7 +600,7 @@ const SNMP: &[FieldMapping] = &[
     number("concurrency").default("1"),
     any("snmp_targets").named("targets"),
     custom("snmp_config", |converter, settings, body| {
-        embed(converter, settings, "snmp_config", body);
+        embed_yaml(converter, settings, "snmp_config", body);
     }),
     custom("walk_params", walk_params),
 ];
@@ -616,8 +616,8 @@ fn walk_params(converter: &mut Converter, settings: &YamlNode, body: &mut BlockB
     let all = settings.get("walk_params");
     for entry in all.map(YamlNode::entries).unwrap_or_default() {
         let label = crate::body::label(&entry.key);
-        let made = converter.convert(PARAMETERS, &entry.value);
-        body.push(GeneratedBlock::new("walk_param", &label, made));
+        let parameters = converter.convert(PARAMETERS, &entry.value);
+        body.push(GeneratedBlock::new("walk_param", &label, parameters));
     }
 }
 

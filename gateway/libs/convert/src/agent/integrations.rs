@@ -49,7 +49,8 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
         .iter()
         .filter(|entry| !COMMON.contains(&entry.key.as_str()))
     {
-        let (name, settings) = (entry.key.as_str(), &entry.value);
+        let name = entry.key.as_str();
+        let settings = &entry.value;
         if settings.text_of("enabled") == "false" {
             converter.report.add(
                 DiagnosticLevel::Info,
@@ -81,7 +82,7 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
             &label,
             known.without_empty_blocks(),
         ));
-        let job = job(section, settings, &job_name);
+        let job = build_job(section, settings, &job_name);
         let whole = YamlNode::map(job.line, [("global".to_owned(), defaults(root))]);
         let mut parts = GeneratedComponents::default();
         let targets = vec![format!("{component}.{label}.targets")];
@@ -117,11 +118,11 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
 }
 
 /// Builds the Prometheus scrape job for an integration.
-fn job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
+fn build_job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
     let line = settings.line;
     let own = |key: &str| (key.to_owned(), settings.get(key).cloned());
     let rule = |target: &str, replacement: &str| {
-        let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::of(line, text)));
+        let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::string(line, text)));
         YamlNode::map(
             line,
             [
@@ -148,7 +149,7 @@ fn job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
     YamlNode::map(
         line,
         [
-            ("job_name".to_owned(), Some(YamlNode::of(line, name))),
+            ("job_name".to_owned(), Some(YamlNode::string(line, name))),
             own("scrape_interval"),
             own("scrape_timeout"),
             (

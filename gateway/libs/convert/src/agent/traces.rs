@@ -113,27 +113,28 @@ pub(super) fn collector(
     };
     let receivers = instance.get("receivers").map(YamlNode::entries);
     for receiver in receivers.unwrap_or_default() {
-        let settings = Some(open(receiver));
+        let settings = Some(set_default_endpoints(receiver));
         collector.receivers.push((receiver.key.clone(), settings));
     }
     for id in FIRST.into_iter().chain(LAST) {
-        if let Some(settings) = processor(instance, id) {
+        if let Some(settings) = convert_processor(instance, id) {
             collector.processors.push((id.to_owned(), Some(settings)));
         }
     }
     let there = |ids: &[&str]| -> Vec<String> {
-        let there = ids.iter().filter(|id| processor(instance, id).is_some());
+        let there = ids
+            .iter()
+            .filter(|id| convert_processor(instance, id).is_some());
         there.map(|id| (*id).to_owned()).collect()
     };
-    let mut sources = ids(&collector.receivers);
-    let (mut first, last) = (there(&FIRST), there(&LAST));
+    let mut sources = list_ids(&collector.receivers);
+    let mut first = there(&FIRST);
+    let last = there(&LAST);
     let mut main = "traces";
     if let Some(balancing) = instance.get("load_balancing") {
         let others = collector.balance(converter, balancing, instance.text_of("name"));
-        let (sent, to) = (
-            std::mem::replace(&mut sources, vec![others]),
-            "loadbalancing",
-        );
+        let sent = std::mem::replace(&mut sources, vec![others]);
+        let to = "loadbalancing";
         let processors = std::mem::take(&mut first);
         collector.pipeline("traces", &sent, &processors, &[to.to_owned()]);
         main = "traces/balanced";
@@ -157,27 +158,28 @@ pub(super) fn collector(
     collector.into_node()
 }
 
-fn ids(parts: &[Named]) -> Vec<String> {
+fn list_ids(parts: &[Named]) -> Vec<String> {
     parts.iter().map(|(id, _)| id.clone()).collect()
 }
 
 /// Wraps a value in nested single-key maps.
-fn within(line: usize, keys: &[&str], value: YamlNode) -> YamlNode {
+fn wrap_in_maps(line: usize, keys: &[&str], value: YamlNode) -> YamlNode {
     let around = |value, key: &&str| YamlNode::map(line, [((*key).to_owned(), Some(value))]);
     keys.iter().rev().fold(value, around)
 }
 
 /// Returns a receiver with the Agent's default listen addresses filled in.
-fn open(receiver: &MapEntry) -> YamlNode {
+fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
     let (kind, _) = receiver.key.split_once('/').unwrap_or((&receiver.key, ""));
     let at = |settings: &YamlNode, port: &str| {
-        let (line, key) = (receiver.line, "endpoint".to_owned());
+        let line = receiver.line;
+        let key = "endpoint".to_owned();
         let mut settings = if settings.is_null() {
             YamlNode::empty(line)
         } else {
             settings.clone()
         };
-        let value = YamlNode::of(line, &format!("0.0.0.0:{port}"));
+        let value = YamlNode::string(line, &format!("0.0.0.0:{port}"));
         settings.inherit(MapEntry { key, line, value });
         settings
     };
@@ -204,7 +206,7 @@ fn open(receiver: &MapEntry) -> YamlNode {
     settings
 }
 
-fn processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
+fn convert_processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
     if id == "prom_sd" {
         let jobs = instance.get("scrape_configs")?;
         let own = |key: &str| instance.get(key).cloned();
@@ -221,8 +223,9 @@ fn processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
     let mut processor = instance.get(id)?.clone();
     if id == "tail_sampling" {
         // The Agent's default wait is shorter than the Collector's.
-        let (line, key) = (processor.line, "decision_wait".to_owned());
-        let value = YamlNode::of(line, "5s");
+        let line = processor.line;
+        let key = "decision_wait".to_owned();
+        let value = YamlNode::string(line, "5s");
         processor.inherit(MapEntry { key, line, value });
         name_policies(&mut processor);
     }
@@ -237,8 +240,9 @@ fn name_policies(processor: &mut YamlNode) {
     let named = policies.value.elements().iter().enumerate();
     let named = named.map(|(at, policy)| {
         let mut policy = policy.clone();
-        let (line, key) = (policy.line, "name".to_owned());
-        let value = YamlNode::of(line, &format!("{}/{at}", policy.text_of("type")));
+        let line = policy.line;
+        let key = "name".to_owned();
+        let value = YamlNode::string(line, &format!("{}/{at}", policy.text_of("type")));
         policy.inherit(MapEntry { key, line, value });
         policy
     });
@@ -256,7 +260,7 @@ fn name_policies(processor: &mut YamlNode) {
 impl CollectorConfig {
     fn list(&self, texts: &[String]) -> YamlNode {
         let line = self.line;
-        let texts = texts.iter().map(|text| YamlNode::of(line, text));
+        let texts = texts.iter().map(|text| YamlNode::string(line, text));
         let content = NodeContent::List(texts.collect());
         YamlNode { line, content }
     }
@@ -304,7 +308,7 @@ impl CollectorConfig {
         }
         let credentials = write.get("basic_auth").cloned();
         let auth = credentials.is_some().then(|| {
-            let authenticator = ("authenticator".to_owned(), Some(YamlNode::of(line, id)));
+            let authenticator = ("authenticator".to_owned(), Some(YamlNode::string(line, id)));
             YamlNode::map(line, [authenticator])
         });
         if let Some(credentials) = credentials {
@@ -338,7 +342,8 @@ impl CollectorConfig {
         converter.convert(WRITE, client);
         let mut client = self.exporter(client, &format!("basicauth/{name}_balanced"));
         // Traffic between nodes is uncompressed by default.
-        let (key, value) = ("compression".to_owned(), YamlNode::of(line, "none"));
+        let key = "compression".to_owned();
+        let value = YamlNode::string(line, "none");
         client.inherit(MapEntry { key, line, value });
         let kinds = balancing.get("resolver").map(YamlNode::entries);
         let kinds = kinds.unwrap_or_default().iter().map(|kind| {
@@ -350,7 +355,10 @@ impl CollectorConfig {
         });
         let resolver = YamlNode::map(line, kinds);
         let exporter = [
-            ("protocol".to_owned(), Some(within(line, &["otlp"], client))),
+            (
+                "protocol".to_owned(),
+                Some(wrap_in_maps(line, &["otlp"], client)),
+            ),
             ("resolver".to_owned(), Some(resolver)),
             (
                 "routing_key".to_owned(),
@@ -364,8 +372,8 @@ impl CollectorConfig {
             "" => "4318",
             port => port,
         };
-        let endpoint = YamlNode::of(line, &format!("0.0.0.0:{port}"));
-        let receiver = within(line, &["protocols", "grpc", "endpoint"], endpoint);
+        let endpoint = YamlNode::string(line, &format!("0.0.0.0:{port}"));
+        let receiver = wrap_in_maps(line, &["protocols", "grpc", "endpoint"], endpoint);
         let id = "otlp/balanced".to_owned();
         self.receivers.push((id.clone(), Some(receiver)));
         id
@@ -403,7 +411,7 @@ impl CollectorConfig {
             "buckets".to_owned(),
             settings.get("latency_histogram_buckets").cloned(),
         )];
-        let histogram = within(line, &["explicit"], YamlNode::map(line, buckets));
+        let histogram = wrap_in_maps(line, &["explicit"], YamlNode::map(line, buckets));
         let namespace = match settings.text_of("namespace") {
             "" => "traces_spanmetrics".to_owned(),
             own => format!("{own}_traces_spanmetrics"),
@@ -412,19 +420,21 @@ impl CollectorConfig {
             line,
             [
                 ("histogram".to_owned(), Some(histogram)),
-                ("namespace".to_owned(), Some(YamlNode::of(line, &namespace))),
+                (
+                    "namespace".to_owned(),
+                    Some(YamlNode::string(line, &namespace)),
+                ),
                 own("dimensions"),
                 own("dimensions_cache_size"),
                 own("aggregation_temporality"),
                 own("metrics_flush_interval"),
             ],
         );
-        let (key, value) = (
-            "metrics_flush_interval".to_owned(),
-            YamlNode::of(line, "15s"),
-        );
+        let key = "metrics_flush_interval".to_owned();
+        let value = YamlNode::string(line, "15s");
         connector.inherit(MapEntry { key, line, value });
-        let (id, to) = ("spanmetrics".to_owned(), "metrics_instance".to_owned());
+        let id = "spanmetrics".to_owned();
+        let to = "metrics_instance".to_owned();
         self.connectors.push((id.clone(), Some(connector)));
         self.exporters.push((to.clone(), Some(exporter)));
         self.pipeline("metrics", std::slice::from_ref(&id), &[], &[to]);
@@ -477,7 +487,7 @@ impl CollectorConfig {
             ("loki.format", "raw".to_owned()),
         ];
         let hints = hints.map(|(key, value)| {
-            let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::of(line, text)));
+            let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::string(line, text)));
             let hint = [
                 text("key", key),
                 text("value", &value),
@@ -502,7 +512,7 @@ impl CollectorConfig {
 
     fn into_node(self) -> YamlNode {
         let line = self.line;
-        let extensions = self.list(&ids(&self.extensions));
+        let extensions = self.list(&list_ids(&self.extensions));
         let section = |key: &str, parts| (key.to_owned(), Some(YamlNode::map(line, parts)));
         let service = [
             section("pipelines", self.pipelines),

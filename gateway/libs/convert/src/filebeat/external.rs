@@ -18,7 +18,8 @@ pub(super) fn entries(
     if !flag(converter, config, "enabled", true) {
         return entries;
     }
-    let (line, report) = (config.line, &mut converter.report);
+    let line = config.line;
+    let report = &mut converter.report;
     let directory = at(root, "path.config").and_then(YamlNode::text);
     let pattern = config
         .text_of("path")

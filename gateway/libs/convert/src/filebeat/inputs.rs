@@ -201,7 +201,8 @@ pub(super) fn convert(
     inputs: Vec<FilebeatInput>,
     output: &mut FilebeatOutput<'_>,
 ) -> BlockBody {
-    let (mut components, mut labels) = (BlockBody::default(), HashSet::new());
+    let mut components = BlockBody::default();
+    let mut labels = HashSet::new();
     for (number, FilebeatInput { settings, blocks }) in (1..).zip(inputs) {
         let input = &settings;
         if !flag(converter, input, "enabled", true) {
@@ -219,7 +220,7 @@ pub(super) fn convert(
         if matches!(kind, "tcp" | "udp" | "syslog") {
             let body = super::network::convert(converter, root, input, kind, output);
             components.push(GeneratedBlock::new("otelcol.receiver.syslog", &name, body));
-        } else if let Some(body) = receiver(converter, root, input, kind, blocks, output) {
+        } else if let Some(body) = build_receiver(converter, root, input, kind, blocks, output) {
             components.push(GeneratedBlock::new("otelcol.receiver.filelog", &name, body));
         }
     }
@@ -237,7 +238,7 @@ pub(super) fn convert(
     components
 }
 
-fn alternative(kind: &str) -> &'static str {
+fn suggest_alternative(kind: &str) -> &'static str {
     match kind {
         "journald" => "add a `loki.source.journal`",
         "kafka" => "add an `otelcol.receiver.kafka`",
@@ -245,7 +246,7 @@ fn alternative(kind: &str) -> &'static str {
     }
 }
 
-fn receiver(
+fn build_receiver(
     converter: &mut Converter,
     root: &YamlNode,
     input: &YamlNode,
@@ -261,7 +262,10 @@ fn receiver(
         _ => {
             converter.report.error(
                 input.line,
-                format!("the `{kind}` input is not converted: {}", alternative(kind)),
+                format!(
+                    "the `{kind}` input is not converted: {}",
+                    suggest_alternative(kind)
+                ),
             );
             return None;
         }
@@ -311,7 +315,7 @@ fn receiver(
         return None;
     }
     let mut operators = exclude_files(list_at(input, excluded), &mut body);
-    reading(converter, input, kind, &mut body);
+    configure_reading(converter, input, kind, &mut body);
     operators.extend(parsers::operators(converter, input, kind));
     operators.push(processors::operator(
         converter,
@@ -328,18 +332,21 @@ fn receiver(
         list(output.connect(converter, input, &mut operators).as_slice()),
     );
     body.set("operators", expression(&Value::Array(operators)));
-    let mut selection = selection(converter, root, input, kind);
+    let mut selection = build_selection(converter, root, input, kind);
     blocks.append_to(&mut selection);
     body.block("filebeat", selection);
     // With autodiscover, each container has its own input ID in the registry.
     let has_id = kind == "filestream" && !blocks.has("autodiscover");
-    body.block("legacy_positions", registry(converter, root, input, has_id));
+    body.block(
+        "legacy_positions",
+        build_registry_import(converter, root, input, has_id),
+    );
     body.block("output", outputs);
     Some(body)
 }
 
 /// Returns the arguments of the `filebeat` block.
-fn selection(
+fn build_selection(
     converter: &mut Converter,
     root: &YamlNode,
     input: &YamlNode,
@@ -386,7 +393,12 @@ fn selection(
 }
 
 /// Sets the arguments with which lines are read as in Filebeat.
-fn reading(converter: &mut Converter, input: &YamlNode, kind: &str, body: &mut BlockBody) {
+fn configure_reading(
+    converter: &mut Converter,
+    input: &YamlNode,
+    kind: &str,
+    body: &mut BlockBody,
+) {
     match converter
         .constant(input, "encoding")
         .to_lowercase()
@@ -413,7 +425,8 @@ fn reading(converter: &mut Converter, input: &YamlNode, kind: &str, body: &mut B
 
 /// Excludes files by glob where possible, and returns operators that drop the lines of the others.
 fn exclude_files(patterns: &[YamlNode], body: &mut BlockBody) -> Vec<Value> {
-    let (mut globs, mut filters) = (Vec::new(), Vec::new());
+    let mut globs = Vec::new();
+    let mut filters = Vec::new();
     for pattern in patterns.iter().filter_map(YamlNode::text) {
         match suffix_glob(pattern) {
             Some(glob) => globs.push(quote(&glob)),
@@ -451,7 +464,7 @@ fn data_directories(root: &YamlNode) -> Vec<String> {
     }
 }
 
-fn registry(
+fn build_registry_import(
     converter: &mut Converter,
     root: &YamlNode,
     input: &YamlNode,
@@ -470,7 +483,7 @@ fn registry(
             .map(|data| format!("{data}/{registry}"))
             .collect()
     };
-    check_references(converter, &YamlNode::of(root.line, &paths.concat()));
+    check_references(converter, &YamlNode::string(root.line, &paths.concat()));
     let mut body = BlockBody::default();
     body.set("format", quote("filebeat"));
     body.set("paths", expression(&Value::from(paths)));

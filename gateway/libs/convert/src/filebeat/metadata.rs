@@ -136,13 +136,13 @@ impl MetadataBlocks {
         settings: &YamlNode,
     ) -> Option<Value> {
         let mut remaining = json!({});
-        let (fields, kept) = match name {
+        let (fields, copied_keys) = match name {
             "add_host_metadata" => (
                 HOST_PROCESSOR,
                 vec!["geo", "name", "netinfo", "replace_fields"],
             ),
             "add_cloud_metadata" => {
-                let arguments = cloud(converter, settings);
+                let arguments = convert_cloud(converter, settings);
                 self.add(converter, settings.line, "cloud", &arguments);
                 (CLOUD_PROCESSOR, vec!["overwrite"])
             }
@@ -161,7 +161,7 @@ impl MetadataBlocks {
             _ => return None,
         };
         let mut fields = fields.to_vec();
-        for key in kept.into_iter().chain(["when"]) {
+        for key in copied_keys.into_iter().chain(["when"]) {
             fields.push(elsewhere(key));
             if let Some(value) = settings.get(key) {
                 remaining[key] = to_json(value);
@@ -201,7 +201,7 @@ impl MetadataBlocks {
     }
 }
 
-fn cloud(converter: &mut Converter, settings: &YamlNode) -> Value {
+fn convert_cloud(converter: &mut Converter, settings: &YamlNode) -> Value {
     let mut providers = Vec::new();
     for provider in list_at(settings, "providers") {
         match provider.text().unwrap_or_default() {

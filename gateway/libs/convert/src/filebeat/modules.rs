@@ -50,12 +50,14 @@ pub(super) fn inputs(converter: &mut Converter, module: &YamlNode) -> Vec<YamlNo
     }
     filesets
         .into_iter()
-        .filter_map(|fileset| input(converter, module.text_of("module"), fileset))
+        .filter_map(|fileset| build_input(converter, module.text_of("module"), fileset))
         .collect()
 }
 
-fn input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<YamlNode> {
-    let (name, line, settings) = (&fileset.key, fileset.line, &fileset.value);
+fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> Option<YamlNode> {
+    let name = &fileset.key;
+    let line = fileset.line;
+    let settings = &fileset.value;
     if !flag(converter, settings, "enabled", true) {
         return None;
     }

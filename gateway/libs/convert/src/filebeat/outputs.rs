@@ -78,9 +78,9 @@ impl<'a> FilebeatOutput<'a> {
             }
         };
         let (kind, body) = match kind {
-            "elasticsearch" => (kind, elasticsearch(converter, root, settings)),
-            "logstash" => (kind, logstash(converter, settings)),
-            "kafka" => (kind, kafka(converter, settings)),
+            "elasticsearch" => (kind, convert_elasticsearch(converter, root, settings)),
+            "logstash" => (kind, convert_logstash(converter, settings)),
+            "kafka" => (kind, convert_kafka(converter, settings)),
             "console" => {
                 converter.report.inexact(
                     entry.line,
@@ -137,16 +137,17 @@ impl<'a> FilebeatOutput<'a> {
         operators: &mut Vec<Value>,
     ) -> Option<String> {
         let (kind, settings) = self.exporter?;
-        let (mut name, mut arguments) = (label(""), BlockBody::default());
+        let mut name = label("");
+        let mut arguments = BlockBody::default();
         let own_index =
             non_empty(input, "index").map(|index| vec![json!({ "value": index.text() })]);
         if kind == "elasticsearch" {
-            let mut indices = rules(converter, settings, "indices", "index");
+            let mut indices = convert_rules(converter, settings, "indices", "index");
             if non_empty(settings, "index").is_none() {
                 indices.push(json!({ "value": self.default_index }));
             }
             let indices = own_index.unwrap_or(indices);
-            operators.extend(select(
+            operators.extend(build_select_operator(
                 converter,
                 settings,
                 r#"attributes["elasticsearch.index"]"#,
@@ -171,7 +172,7 @@ impl<'a> FilebeatOutput<'a> {
                 arguments.set("pipeline", converter.text(pipeline));
             }
         } else if let Some(index) = own_index {
-            operators.extend(select(
+            operators.extend(build_select_operator(
                 converter,
                 input,
                 r#"body["@metadata"]["raw_index"]"#,
@@ -180,13 +181,13 @@ impl<'a> FilebeatOutput<'a> {
             ));
         }
         if kind == "kafka" {
-            let topics = rules(converter, settings, "topics", "topic");
+            let topics = convert_rules(converter, settings, "topics", "topic");
             if topics.is_empty() {
                 converter
                     .report
                     .error(settings.line, "this output needs a `topic`");
             }
-            operators.extend(select(
+            operators.extend(build_select_operator(
                 converter,
                 settings,
                 "resource.topic",
@@ -219,7 +220,7 @@ impl<'a> FilebeatOutput<'a> {
 }
 
 /// Converts the list of rules in `plural`, followed by the default in `singular`.
-fn rules(
+fn convert_rules(
     converter: &mut Converter,
     settings: &YamlNode,
     plural: &str,
@@ -245,7 +246,7 @@ fn rules(
     rules
 }
 
-fn select(
+fn build_select_operator(
     converter: &mut Converter,
     source: &YamlNode,
     field: &str,
@@ -256,7 +257,11 @@ fn select(
     check(converter, source.line, "the index or topic", &operator).then_some(operator)
 }
 
-fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode) -> BlockBody {
+fn convert_elasticsearch(
+    converter: &mut Converter,
+    root: &YamlNode,
+    settings: &YamlNode,
+) -> BlockBody {
     const CLIENT: &[FieldMapping] = &[map("headers"), text("proxy_url")];
     const FIELDS: &[FieldMapping] = &[
         also(SHARED),
@@ -291,7 +296,7 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
         ),
     ];
     let mut body = convert_section(converter, FIELDS, settings);
-    credentials(converter, root, settings, &mut body);
+    set_credentials(converter, root, settings, &mut body);
     check_version(converter, root, settings);
     if let Some(key) = settings.get("api_key") {
         body.set(
@@ -301,7 +306,7 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
     }
     let mut urls: Vec<_> = list_at(settings, "hosts")
         .iter()
-        .map(|host| url(converter, settings, host))
+        .map(|host| build_url(converter, settings, host))
         .collect();
     if let Some(id) = at(root, "cloud.id").filter(|id| !id.is_off()) {
         if urls.len() > 1 {
@@ -318,7 +323,7 @@ fn elasticsearch(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
             body.set("additional_endpoints", list(others));
         }
     }
-    transport(converter, settings, "1m30s", &mut client);
+    configure_transport(converter, settings, "1m30s", &mut client);
     body.block("client", client);
     let mut mapping = BlockBody::default();
     mapping.set("mode", quote("bodymap"));
@@ -360,7 +365,7 @@ fn first_non_empty(first: Option<String>, second: Option<String>) -> Option<Stri
     }
 }
 
-fn credentials(
+fn set_credentials(
     converter: &mut Converter,
     root: &YamlNode,
     settings: &YamlNode,
@@ -395,7 +400,7 @@ fn cloud_url(converter: &mut Converter, id: &YamlNode) -> String {
 }
 
 /// Completes a host with the default scheme, port and path.
-fn url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) -> String {
+fn build_url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) -> String {
     let text = host.text().unwrap_or_default();
     let protocol = settings
         .get("protocol")
@@ -435,7 +440,7 @@ fn url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) -> Strin
     converter.variables.expression(url.trim_end_matches('/'))
 }
 
-fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+fn convert_logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     const FIELDS: &[FieldMapping] = &[
         also(SHARED),
         texts("hosts").named("endpoints"),
@@ -450,11 +455,11 @@ fn logstash(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
         unsupported("proxy_url", "connect without a proxy"),
     ];
     let mut body = convert_section(converter, FIELDS, settings);
-    transport(converter, settings, "30s", &mut body);
+    configure_transport(converter, settings, "30s", &mut body);
     body
 }
 
-fn kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
+fn convert_kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     const LOGIN: &[FieldMapping] = &[text("username"), text("password")];
     const FIELDS: &[FieldMapping] = &[
         also(SHARED),
@@ -501,14 +506,14 @@ fn kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     ];
     let mut body = BlockBody::default();
     body.set("topic_from_attribute", quote("topic"));
-    transport(converter, settings, "30s", &mut body);
+    configure_transport(converter, settings, "30s", &mut body);
     body.append(converter.convert(FIELDS, settings));
     let mut logs = BlockBody::default();
     logs.set("encoding", quote("raw"));
     body.block("logs", logs);
     if !settings.text_of("username").is_empty() {
-        let (mut sasl, mut authentication) =
-            (converter.part(LOGIN, settings), BlockBody::default());
+        let mut sasl = converter.part(LOGIN, settings);
+        let mut authentication = BlockBody::default();
         let mechanism = list_at(settings, "sasl.mechanism").first();
         sasl.set(
             "mechanism",
@@ -521,7 +526,7 @@ fn kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
 }
 
 /// Adds `timeout` and the `tls` block.
-fn transport(
+fn configure_transport(
     converter: &mut Converter,
     settings: &YamlNode,
     default_timeout: &str,

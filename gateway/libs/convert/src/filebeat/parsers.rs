@@ -31,7 +31,8 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
                 .map(|settings| ("multiline", settings)),
         );
     }
-    let (mut operators, mut event) = (Vec::new(), json!({ "type": "beats_event" }));
+    let mut operators = Vec::new();
+    let mut event = json!({ "type": "beats_event" });
     event["filestream"] = is_filestream.then_some(true).into();
     let bytes_max = bytes_max(converter, input, is_filestream);
     event["max_bytes"] = bytes_max.into();
@@ -45,7 +46,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
             "multiline"
                 if event.get("json").is_none() || (!is_filestream && json_key.is_string()) =>
             {
-                let options = multiline(converter, settings);
+                let options = convert_multiline(converter, settings);
                 let operator = json!({ "type": "beats_multiline", "multiline": options, "max_bytes": bytes_max, "json_key": json_key });
                 if check(converter, settings.line, "`multiline`", &operator) {
                     operators.push(operator);
@@ -61,9 +62,9 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
                 if is_filestream {
                     converter.convert(CONTAINER, settings);
                 }
-                operators.extend(container(converter, settings));
+                operators.extend(convert_container(converter, settings));
             }
-            "ndjson" => event["json"] = ndjson(converter, settings, is_filestream),
+            "ndjson" => event["json"] = convert_ndjson(converter, settings, is_filestream),
             _ => {
                 let message = format!(
                     "the `{name}` parser is not converted: remove it, and use processors or an ingest pipeline"
@@ -109,7 +110,7 @@ fn bytes_max(converter: &mut Converter, input: &YamlNode, is_filestream: bool) -
 
 pub(super) const CONTAINER: &[FieldMapping] = &[elsewhere("stream"), elsewhere("format")];
 
-fn container(converter: &mut Converter, settings: &YamlNode) -> Vec<Value> {
+fn convert_container(converter: &mut Converter, settings: &YamlNode) -> Vec<Value> {
     let format = match converter.constant(settings, "format") {
         "docker" | "json-file" => Some("docker"),
         "cri" => Some("containerd"),
@@ -142,7 +143,7 @@ fn container(converter: &mut Converter, settings: &YamlNode) -> Vec<Value> {
     operators
 }
 
-fn multiline(converter: &mut Converter, settings: &YamlNode) -> Value {
+fn convert_multiline(converter: &mut Converter, settings: &YamlNode) -> Value {
     let mut options = to_json(settings);
     if let Value::Object(options) = &mut options {
         // These may be quoted, or lack a unit.
@@ -163,7 +164,7 @@ fn multiline(converter: &mut Converter, settings: &YamlNode) -> Value {
     options
 }
 
-fn ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream: bool) -> Value {
+fn convert_ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream: bool) -> Value {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("keys_under_root"),
         elsewhere("target"),

@@ -60,7 +60,7 @@ pub(super) fn operator(
             let target = flag(converter, level, "fields_under_root", false).then_some("");
             let processor =
                 json!({ "add_fields": { "target": target, "fields": to_json(fields) } });
-            processors.extend(checked(converter, fields, "`fields`", processor));
+            processors.extend(validate_processor(converter, fields, "`fields`", processor));
         }
     }
     if blocks.has("autodiscover") {
@@ -159,7 +159,7 @@ fn convert(
             converter.report.inexact(node.line, message);
         }
     }
-    checked(converter, node, "this processor", processor)
+    validate_processor(converter, node, "this processor", processor)
 }
 
 /// Whether a processor may write to the metadata that Filebeat's Elasticsearch output reads.
@@ -171,7 +171,7 @@ fn controls_indexing(settings: &YamlNode) -> bool {
             .any(|key| text.contains(key))
 }
 
-fn checked(
+fn validate_processor(
     converter: &mut Converter,
     node: &YamlNode,
     what: &str,

@@ -13,7 +13,7 @@ const NESTING_MAX: usize = 100;
 
 pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let mut root = yaml::read_with_variables(text)?;
-    expand(&mut root, 0)?;
+    expand_dotted_keys(&mut root, 0)?;
     Ok(root)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn replace(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str>]) 
     let line = map.get(key).map_or(map.line, |old| old.line);
     let mut list: Vec<_> = texts
         .iter()
-        .map(|text| YamlNode::of(line, text.as_ref()))
+        .map(|text| YamlNode::string(line, text.as_ref()))
         .collect();
     let value = match list.len() {
         1 => list.remove(0),
@@ -59,7 +59,7 @@ pub(super) fn replace(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str>]) 
     });
 }
 
-fn expand(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
+fn expand_dotted_keys(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
     if depth > NESTING_MAX {
         return Err(SyntaxError::new(
             node.line,
@@ -70,19 +70,20 @@ fn expand(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
         NodeContent::Scalar { .. } => Ok(()),
         NodeContent::List(list) => list
             .iter_mut()
-            .try_for_each(|inner| expand(inner, depth + 1)),
+            .try_for_each(|inner| expand_dotted_keys(inner, depth + 1)),
         NodeContent::Map(entries) => {
             *entries = group_by_prefix(std::mem::take(entries))?;
             entries
                 .iter_mut()
-                .try_for_each(|entry| expand(&mut entry.value, depth + 1))
+                .try_for_each(|entry| expand_dotted_keys(&mut entry.value, depth + 1))
         }
     }
 }
 
 /// Splits each key at its first dot, and merges the maps of equal keys.
 fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError> {
-    let (mut groups, mut indexes) = (Vec::<MapEntry>::new(), HashMap::new());
+    let mut groups = Vec::<MapEntry>::new();
+    let mut indexes = HashMap::new();
     for MapEntry { key, line, value } in entries {
         let (key, value) = match key.split_once('.') {
             Some((first, rest)) => (

@@ -27,13 +27,14 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let mut root = YamlNode::empty(1);
     let mut section: Option<(&(&str, &str, &str), YamlNode)> = None;
     for (at, whole) in text.lines().enumerate() {
-        let (number, line) = (at + 1, whole.trim());
+        let number = at + 1;
+        let line = whole.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         if let Some(command) = line.strip_prefix('@') {
             let (name, value) = pair(command);
-            push(
+            push_setting(
                 &mut root,
                 number,
                 &format!("@{}", name.to_lowercase()),
@@ -43,7 +44,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
             .strip_prefix('[')
             .and_then(|line| line.strip_suffix(']'))
         {
-            finish(&mut root, section.take());
+            insert_section(&mut root, section.take());
             let name = name.trim().to_lowercase();
             let known = SECTIONS.iter().find(|(known, ..)| *known == name);
             let known = known.ok_or_else(|| {
@@ -62,10 +63,10 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
                 ));
             };
             let (name, value) = pair(line);
-            push(settings, number, &name.to_lowercase(), value);
+            push_setting(settings, number, &name.to_lowercase(), value);
         }
     }
-    finish(&mut root, section);
+    insert_section(&mut root, section);
     Ok(root)
 }
 
@@ -74,15 +75,16 @@ pub(super) fn pair(line: &str) -> (&str, &str) {
     (name, value.trim())
 }
 
-fn scalar(line: usize, text: &str) -> YamlNode {
-    let (text, plain) = (text.to_owned(), true);
+fn build_scalar(line: usize, text: &str) -> YamlNode {
+    let text = text.to_owned();
+    let plain = true;
     let content = NodeContent::Scalar { text, plain };
     YamlNode { line, content }
 }
 
 /// Adds a key. A repeated key becomes a list.
-fn push(map: &mut YamlNode, line: usize, key: &str, value: &str) {
-    let value = scalar(line, value);
+fn push_setting(map: &mut YamlNode, line: usize, key: &str, value: &str) {
+    let value = build_scalar(line, value);
     let NodeContent::Map(entries) = &mut map.content else {
         return;
     };
@@ -103,7 +105,7 @@ fn push(map: &mut YamlNode, line: usize, key: &str, value: &str) {
 }
 
 /// Inserts a section at its YAML path.
-fn finish(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>) {
+fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>) {
     let Some(((name, parent, key), settings)) = section else {
         return;
     };
@@ -111,7 +113,8 @@ fn finish(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>)
     let map = match *parent {
         "" => root,
         parent => {
-            let (key, value) = (parent.to_owned(), YamlNode::empty(line));
+            let key = parent.to_owned();
+            let value = YamlNode::empty(line);
             root.inherit(MapEntry { key, line, value });
             let NodeContent::Map(entries) = &mut root.content else {
                 return;
@@ -126,7 +129,8 @@ fn finish(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>)
         return;
     };
     if *name == "service" {
-        let (key, value) = ((*key).to_owned(), settings);
+        let key = (*key).to_owned();
+        let value = settings;
         map.inherit(MapEntry { key, line, value });
         return;
     }
@@ -138,7 +142,8 @@ fn finish(root: &mut YamlNode, section: Option<(&(&str, &str, &str), YamlNode)>)
         }
         None => {
             let content = NodeContent::List(vec![settings]);
-            let (key, value) = ((*key).to_owned(), YamlNode { line, content });
+            let key = (*key).to_owned();
+            let value = YamlNode { line, content };
             entries.push(MapEntry { key, line, value });
         }
     }

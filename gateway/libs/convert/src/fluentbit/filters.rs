@@ -83,17 +83,17 @@ pub(super) fn stages(
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
-            "grep" => grep(pipeline, converter, settings, line_key, stages),
-            "kubernetes" => kubernetes(pipeline, converter, settings, stages),
+            "grep" => convert_grep(pipeline, converter, settings, line_key, stages),
+            "kubernetes" => convert_kubernetes(pipeline, converter, settings, stages),
             "modify" | "record_modifier" => {
                 let is_event = input
                     .text_of("name")
                     .eq_ignore_ascii_case("kubernetes_events")
                     && !has(pipeline, "parser", tag);
-                modify(pipeline, converter, settings, is_parsed, is_event, stages)
+                convert_modify(pipeline, converter, settings, is_parsed, is_event, stages)
             }
-            "parser" => parser(pipeline, converter, settings, stages),
-            "throttle" => throttle(converter, settings, stages),
+            "parser" => convert_parser(pipeline, converter, settings, stages),
+            "throttle" => convert_throttle(converter, settings, stages),
             "stdout" => {
                 let message = "the `stdout` filter is ignored: use live debugging or `corten tap`";
                 converter
@@ -124,15 +124,14 @@ fn check_key_reuse(
     input: &YamlNode,
     tag: &str,
 ) {
-    let (mut present, mut removed) = (
-        BTreeSet::from([path(input.text_of("path_key"))]),
-        BTreeSet::new(),
-    );
+    let mut present = BTreeSet::from([path(input.text_of("path_key"))]);
+    let mut removed = BTreeSet::new();
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         for entry in filter.settings.entries() {
             let operation = entry.key.as_str();
             for rule in entry.value.elements() {
-                let (key, value) = (path(pair(rule).0), path(pair(rule).1));
+                let key = path(pair(rule).0);
+                let value = path(pair(rule).1);
                 let (read, written) = match operation {
                     "regex" | "exclude" => (Some(&key), None),
                     "add" | "record" | "set" => (None, Some(&key)),
@@ -179,7 +178,7 @@ pub(super) fn elements<'a>(settings: &'a YamlNode, key: &str) -> &'a [YamlNode] 
 }
 
 /// Returns a template expression for a field's string value.
-fn operand(path: &str) -> String {
+fn format_operand(path: &str) -> String {
     if is_line(path) {
         ".Entry".to_owned()
     } else {
@@ -187,7 +186,7 @@ fn operand(path: &str) -> String {
     }
 }
 
-fn grep(
+fn convert_grep(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     settings: &YamlNode,
@@ -200,7 +199,8 @@ fn grep(
         elsewhere("logical_op"),
     ];
     convert_settings(converter, FIELDS, settings);
-    let (keeps, drops) = (elements(settings, "regex"), elements(settings, "exclude"));
+    let keeps = elements(settings, "regex");
+    let drops = elements(settings, "exclude");
     let is_legacy =
         !["and", "or"].contains(&settings.text_of("logical_op").to_lowercase().as_str());
     if is_legacy && !keeps.is_empty() && keeps.len() + drops.len() > 1 {
@@ -246,7 +246,7 @@ fn grep(
                 let test = format!(
                     "(regexMatch {} {})",
                     quote(between_slashes.unwrap_or(pattern)),
-                    operand(&field)
+                    format_operand(&field)
                 );
                 // A missing key matches nothing.
                 if is_line(&field) {
@@ -262,9 +262,10 @@ fn grep(
         [one] => one.clone(),
         several => format!("({together} {})", several.join(" ")),
     };
-    let (kept, dropped) = (tests("regex"), tests("exclude"));
-    if !kept.is_empty() {
-        events::keep(&all(kept, if any { "or" } else { "and" }), stages);
+    let required = tests("regex");
+    let dropped = tests("exclude");
+    if !required.is_empty() {
+        events::keep(&all(required, if any { "or" } else { "and" }), stages);
     }
     if !dropped.is_empty() {
         let both = settings.text_of("logical_op").eq_ignore_ascii_case("and");
@@ -274,7 +275,7 @@ fn grep(
 }
 
 /// Converts `merge_log`. Pod discovery is handled by the input.
-fn kubernetes(
+fn convert_kubernetes(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     settings: &YamlNode,
@@ -310,12 +311,12 @@ fn kubernetes(
         }
     }
     if is_on(settings, "merge_log") {
-        json(pipeline, stages);
+        add_json_stage(pipeline, stages);
     }
 }
 
 /// Adds a stage that extracts the used fields from a JSON line.
-fn json(pipeline: &FluentBitPipeline<'_>, stages: &mut BlockBody) {
+fn add_json_stage(pipeline: &FluentBitPipeline<'_>, stages: &mut BlockBody) {
     let of_line = |path: &&String| {
         !path.starts_with("kubernetes.") && !matches!(path.as_str(), "stream" | "hostname")
     };
@@ -333,7 +334,7 @@ fn json(pipeline: &FluentBitPipeline<'_>, stages: &mut BlockBody) {
     labels(&names, stages);
 }
 
-fn modify(
+fn convert_modify(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     settings: &YamlNode,
@@ -373,7 +374,8 @@ fn modify(
                     format!("`{operation}` is not converted exactly: its quotes are kept");
                 converter.report.inexact(rule.line, message);
             }
-            let (field, is_copy) = (path(key), COPIES.contains(&operation));
+            let field = path(key);
+            let is_copy = COPIES.contains(&operation);
             let target = if is_copy { path(value) } else { field.clone() };
             let is_used = pipeline.read.contains(&target);
             let mut problem = (is_parsed || !is_used).then_some(
@@ -382,7 +384,7 @@ fn modify(
             if is_line(&field) || is_line(&target) {
                 problem = Some("it changes the key that holds the log line");
             } else if is_copy {
-                let template = quote(&events::copy(&name(&field), &operand(&field)));
+                let template = quote(&events::copy(&name(&field), &format_operand(&field)));
                 events::set(&name(&target), template, is_used, stages);
                 if operation.ends_with("rename") {
                     events::drop_labels(&[name(&field)], stages);
@@ -426,7 +428,7 @@ fn modify(
     }
 }
 
-fn parser(
+fn convert_parser(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     settings: &YamlNode,
@@ -465,14 +467,14 @@ pub(super) fn unknown_parser(converter: &mut Converter, line: usize) {
 }
 
 /// Looks up a parser that is defined in the file.
-fn find<'a>(pipeline: &FluentBitPipeline<'a>, name: &str) -> Option<&'a YamlNode> {
+fn find_parser<'a>(pipeline: &FluentBitPipeline<'a>, name: &str) -> Option<&'a YamlNode> {
     let mut parsers = pipeline.parsers.iter();
     parsers.find(|parser| parser.text_of("name").eq_ignore_ascii_case(name))
 }
 
 /// Returns a parser's regular expression with Go's syntax for named groups.
 pub(super) fn pattern(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<String> {
-    let regex = find(pipeline, name)?.get("regex")?.text()?;
+    let regex = find_parser(pipeline, name)?.get("regex")?.text()?;
     let regex = regex.trim_matches('/');
     let named = regex.replace("(?<", "(?P<");
     // Restore lookbehind assertions.
@@ -487,14 +489,14 @@ pub(super) fn parse(
     name: &str,
     stages: &mut BlockBody,
 ) {
-    let own = find(pipeline, name);
+    let own = find_parser(pipeline, name);
     let format = own
         .map_or(name, |parser| parser.text_of("format"))
         .to_lowercase();
     match format.as_str() {
         "cri" => stages.block("stage.cri", BlockBody::default()),
         "docker" => stages.block("stage.docker", BlockBody::default()),
-        "json" => json(pipeline, stages),
+        "json" => add_json_stage(pipeline, stages),
         "logfmt" => {
             let paths = pipeline
                 .read
@@ -527,12 +529,17 @@ pub(super) fn parse(
         _ => unknown_parser(converter, line),
     }
     if let Some(parser) = own {
-        time(converter, parser, &format, stages);
+        add_timestamp_stages(converter, parser, &format, stages);
     }
 }
 
 /// Adds the stages that set the timestamp from a parsed field.
-fn time(converter: &mut Converter, parser: &YamlNode, form: &str, stages: &mut BlockBody) {
+fn add_timestamp_stages(
+    converter: &mut Converter,
+    parser: &YamlNode,
+    form: &str,
+    stages: &mut BlockBody,
+) {
     let Some(format) = parser.entry("time_format") else {
         return;
     };
@@ -540,11 +547,9 @@ fn time(converter: &mut Converter, parser: &YamlNode, form: &str, stages: &mut B
         "" => "time",
         key => key,
     };
-    let (source, mut stage, mut found) = (
-        events::name(key),
-        BlockBody::default(),
-        BlockBody::default(),
-    );
+    let source = events::name(key);
+    let mut stage = BlockBody::default();
+    let mut found = BlockBody::default();
     let is_read = parser.get("time_offset").is_none()
         && timestamp::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
     if !is_read {
@@ -570,7 +575,7 @@ fn time(converter: &mut Converter, parser: &YamlNode, form: &str, stages: &mut B
     stages.append(stage);
 }
 
-fn throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut BlockBody) {
+fn convert_throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut BlockBody) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("rate"),
         elsewhere("interval"),

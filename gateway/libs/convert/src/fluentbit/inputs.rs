@@ -20,15 +20,15 @@ type Input = (
 );
 
 const INPUTS: &[Input] = &[
-    ("fluentbit_metrics", own),
-    ("forward", forward),
+    ("fluentbit_metrics", convert_own_metrics),
+    ("forward", convert_forward),
     ("kubernetes_events", kubernetes_events),
     ("node_exporter_metrics", node_exporter),
-    ("opentelemetry", otlp),
-    ("prometheus_scrape", scrape),
-    ("syslog", syslog),
-    ("systemd", journal),
-    ("tail", tail),
+    ("opentelemetry", convert_otlp),
+    ("prometheus_scrape", convert_scrape),
+    ("syslog", convert_syslog),
+    ("systemd", convert_journal),
+    ("tail", convert_tail),
 ];
 
 /// Alternatives for common inputs that have no equivalent.
@@ -83,13 +83,14 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
 impl<'a> TaggedInput<'a> {
     fn new(part: &FluentBitPlugin<'a>) -> Self {
         let tag = part.tag();
-        let (settings, key) = (part.settings, part.key.clone());
+        let settings = part.settings;
+        let key = part.key.clone();
         Self { settings, key, tag }
     }
 }
 
 /// Adds a log source, followed by a `loki.process` if any filters apply.
-fn lines(
+fn add_log_source(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -123,7 +124,7 @@ fn lines(
 }
 
 /// Adds a `loki.relabel` component and refers to its rules.
-fn relabel(
+fn add_relabel(
     pipeline: &mut FluentBitPipeline<'_>,
     source: &TaggedInput<'_>,
     rules: Vec<BlockBody>,
@@ -144,7 +145,11 @@ fn relabel(
     }
 }
 
-fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn convert_tail(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     const LINE_LIMIT: &str = "Fluent Bit stops at or skips a line that exceeds its buffer, but \
         Corten sends every line and splits those longer than 2 MiB";
     const TEXT: &str = "files are identified by their content and read to the end after rotation";
@@ -199,9 +204,9 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = BlockBody::default();
     if in_cluster {
-        pods(pipeline, converter, source, &mut body);
+        discover_pods(pipeline, converter, source, &mut body);
     } else {
-        body.set("targets", targets(converter, source));
+        body.set("targets", build_targets(converter, source));
     }
     if !is_on(source.settings, "read_from_head") && !in_cluster {
         body.set("tail_from_end", "true");
@@ -229,7 +234,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     }
     body.block("file_match", matching);
     let mut stages = BlockBody::default();
-    parsers(pipeline, converter, source, &mut stages);
+    add_parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
         let message = "this input has no parser, but the generated configuration decodes the CRI \
@@ -245,7 +250,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
         stages.block("stage.template", stage);
         events::labels(&[name(&path_key)], &mut stages);
     }
-    lines(
+    add_log_source(
         pipeline,
         converter,
         source,
@@ -255,7 +260,7 @@ fn tail(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     );
 }
 
-fn targets(converter: &mut Converter, source: &TaggedInput<'_>) -> String {
+fn build_targets(converter: &mut Converter, source: &TaggedInput<'_>) -> String {
     let exclude = source.settings.text_of("exclude_path").split(',');
     let whole = |path: &str| match path.trim() {
         "" => None,
@@ -305,7 +310,7 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
 ];
 
 /// With the `kubernetes` filter, discovers the log files and metadata through the Kubernetes API.
-fn pods(
+fn discover_pods(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -345,7 +350,7 @@ fn pods(
 }
 
 /// Adds the stages for an input's own parsers.
-fn parsers(
+fn add_parsers(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -389,7 +394,7 @@ fn parsers(
     }
 }
 
-fn journal(
+fn convert_journal(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -471,8 +476,8 @@ fn journal(
         is_field.then(|| events::rule(&format!("__journal_{bar}{field}"), &name(path)))
     };
     let rules = pipeline.read.iter().filter_map(rule).collect();
-    relabel(pipeline, source, rules, &mut body);
-    lines(
+    add_relabel(pipeline, source, rules, &mut body);
+    add_log_source(
         pipeline,
         converter,
         source,
@@ -482,7 +487,7 @@ fn journal(
     );
 }
 
-fn syslog(
+fn convert_syslog(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -518,7 +523,10 @@ fn syslog(
         converter.report.inexact(source.settings.line, message);
     }
     let mut listener = BlockBody::default();
-    listener.set("address", address(converter, source.settings, "5140"));
+    listener.set(
+        "address",
+        format_address(converter, source.settings, "5140"),
+    );
     listener.set("use_incoming_timestamp", "true");
     match source.settings.text_of("mode").to_lowercase().as_str() {
         "udp" => listener.set("protocol", quote("udp")),
@@ -531,8 +539,8 @@ fn syslog(
     let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&pipeline.read, META);
-    relabel(pipeline, source, rules, &mut body);
-    lines(
+    add_relabel(pipeline, source, rules, &mut body);
+    add_log_source(
         pipeline,
         converter,
         source,
@@ -543,7 +551,7 @@ fn syslog(
 }
 
 /// Returns an expression for an input's listen address.
-fn address(converter: &Converter, settings: &YamlNode, port: &str) -> String {
+fn format_address(converter: &Converter, settings: &YamlNode, port: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
         text => text.to_owned(),
@@ -592,7 +600,7 @@ fn kubernetes_events(
         body.set("namespaces", list(&[converter.text(namespace)]));
     }
     let component = "loki.source.kubernetes_events";
-    lines(
+    add_log_source(
         pipeline,
         converter,
         source,
@@ -603,7 +611,7 @@ fn kubernetes_events(
 }
 
 /// Adds an OTLP receiver with an output for each signal.
-fn telemetry(
+fn add_otlp_receiver(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -679,14 +687,21 @@ const SERVER: &[FieldMapping] = &[
     unsupported("unix_path", "Unix sockets are not supported"),
 ];
 
-fn otlp(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn convert_otlp(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     convert_settings(converter, SERVER, source.settings);
     let mut http = BlockBody::default();
-    http.set("endpoint", address(converter, source.settings, "4318"));
+    http.set(
+        "endpoint",
+        format_address(converter, source.settings, "4318"),
+    );
     let mut body = BlockBody::default();
     body.block("http", http);
     let signals = &["metrics", "logs", "traces"];
-    telemetry(
+    add_otlp_receiver(
         pipeline,
         converter,
         source,
@@ -696,7 +711,7 @@ fn otlp(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source:
     );
 }
 
-fn forward(
+fn convert_forward(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -712,12 +727,15 @@ fn forward(
     }
     convert_settings(converter, SERVER, source.settings);
     let mut body = BlockBody::default();
-    body.set("endpoint", address(converter, source.settings, "24224"));
-    telemetry(pipeline, converter, source, COMPONENT, &["logs"], body);
+    body.set(
+        "endpoint",
+        format_address(converter, source.settings, "24224"),
+    );
+    add_otlp_receiver(pipeline, converter, source, COMPONENT, &["logs"], body);
 }
 
 /// Adds a scrape of these targets.
-fn series(
+fn add_scrape(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -746,7 +764,7 @@ fn series(
     pipeline.wiring.sources.push(scrape);
 }
 
-fn scrape(
+fn convert_scrape(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -780,7 +798,7 @@ fn scrape(
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.inexact(settings.line, message);
     if let Some(target) = wiring::target(converter, settings.line, &url) {
-        series(pipeline, converter, source, list(&[target]));
+        add_scrape(pipeline, converter, source, list(&[target]));
     }
 }
 
@@ -791,17 +809,21 @@ fn node_exporter(
 ) {
     let message = "`prometheus.exporter.unix` has other default collectors, and its series get `job` and `instance` labels";
     converter.report.inexact(source.settings.line, message);
-    exporter(pipeline, converter, source, "prometheus.exporter.unix");
+    convert_exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 
-fn own(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Converter, source: &TaggedInput<'_>) {
+fn convert_own_metrics(
+    pipeline: &mut FluentBitPipeline<'_>,
+    converter: &mut Converter,
+    source: &TaggedInput<'_>,
+) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
     converter.report.inexact(source.settings.line, message);
-    exporter(pipeline, converter, source, "prometheus.exporter.self");
+    convert_exporter(pipeline, converter, source, "prometheus.exporter.self");
 }
 
-fn exporter(
+fn convert_exporter(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     source: &TaggedInput<'_>,
@@ -834,5 +856,5 @@ fn exporter(
         .sources
         .push(GeneratedBlock::new(component, &source.key, body));
     let targets = format!("{component}.{}.targets", source.key);
-    series(pipeline, converter, source, targets);
+    add_scrape(pipeline, converter, source, targets);
 }

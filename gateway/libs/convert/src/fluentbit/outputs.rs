@@ -63,7 +63,7 @@ enum LabelValue {
 }
 
 /// Returns an output's labels.
-fn labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
+fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
     let mut found = Vec::new();
     // `$a['b']` is the label `a_b`.
     let own = |path: String| (label_name(&path), LabelValue::Field(path));
@@ -104,7 +104,7 @@ fn labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
 pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
     if settings.text_of("name").to_lowercase().ends_with("loki") {
         read.extend(
-            labels(settings)
+            list_labels(settings)
                 .into_iter()
                 .filter_map(|(_, value)| match value {
                     LabelValue::Field(path) => Some(path),
@@ -125,9 +125,9 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
     let outputs = std::mem::take(&mut pipeline.outputs);
     for output in &outputs {
         match output.plugin.as_str() {
-            "loki" => loki(pipeline, converter, output),
-            "grafana-loki" => grafana(pipeline, converter, output),
-            "opentelemetry" => otlp(pipeline, converter, output),
+            "loki" => convert_loki(pipeline, converter, output),
+            "grafana-loki" => convert_grafana(pipeline, converter, output),
+            "opentelemetry" => convert_otlp(pipeline, converter, output),
             "prometheus_remote_write" => remote_write(pipeline, converter, output),
             "stdout" => {
                 convert_settings(converter, STDOUT, output.settings);
@@ -212,7 +212,7 @@ fn exposes_own_metrics(pipeline: &FluentBitPipeline<'_>, output: &FluentBitPlugi
 }
 
 /// Returns an expression for an output's URL.
-fn url(converter: &Converter, settings: &YamlNode, port: &str, uri: &str) -> String {
+fn build_url(converter: &Converter, settings: &YamlNode, port: &str, uri: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
         text => text.to_owned(),
@@ -222,7 +222,8 @@ fn url(converter: &Converter, settings: &YamlNode, port: &str, uri: &str) -> Str
     } else {
         "http"
     };
-    let (host, port) = (or("host", "127.0.0.1"), or("port", port));
+    let host = or("host", "127.0.0.1");
+    let port = or("port", port);
     converter
         .variables
         .expression(&format!("{scheme}://{host}:{port}{uri}"))
@@ -279,8 +280,8 @@ const BASIC: &[FieldMapping] = &[
 ];
 
 /// Converts credentials, headers and TLS settings for a Prometheus-style HTTP client.
-fn client(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
-    headers(converter, settings, body);
+fn convert_client(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
+    convert_headers(converter, settings, body);
     if settings.get("http_user").is_some() {
         let credentials = converter.part(BASIC, settings);
         body.block("basic_auth", credentials);
@@ -295,7 +296,7 @@ fn client(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) 
     }
 }
 
-fn headers(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
+fn convert_headers(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody) {
     let headers = settings
         .get("header")
         .map(YamlNode::elements)
@@ -312,7 +313,7 @@ fn headers(converter: &mut Converter, settings: &YamlNode, body: &mut BlockBody)
     }
 }
 
-fn loki(
+fn convert_loki(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     output: &FluentBitPlugin<'_>,
@@ -347,8 +348,8 @@ fn loki(
         uri => uri,
     };
     let mut endpoint = BlockBody::default();
-    endpoint.set("url", url(converter, output.settings, "3100", uri));
-    client(converter, output.settings, &mut endpoint);
+    endpoint.set("url", build_url(converter, output.settings, "3100", uri));
+    convert_client(converter, output.settings, &mut endpoint);
     if let Some(tenant) = output.settings.get("tenant_id") {
         endpoint.set("tenant_id", converter.text(tenant));
     }
@@ -358,11 +359,11 @@ fn loki(
         .eq_ignore_ascii_case("raw")
         || (is_on(output.settings, "drop_single_key")
             && output.settings.text_of("line_format") == "key_value");
-    write(pipeline, converter, output, is_raw, endpoint);
+    add_loki_write(pipeline, converter, output, is_raw, endpoint);
 }
 
 /// Converts Grafana's `grafana-loki` plugin, which has different key names.
-fn grafana(
+fn convert_grafana(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     output: &FluentBitPlugin<'_>,
@@ -401,12 +402,12 @@ fn grafana(
     let endpoint = converter.part(ENDPOINT, output.settings);
     let is_raw =
         output.settings.get("dropsinglekey").is_none() || is_on(output.settings, "dropsinglekey");
-    write(pipeline, converter, output, is_raw, endpoint);
+    add_loki_write(pipeline, converter, output, is_raw, endpoint);
 }
 
 /// Adds a `loki.write`, preceded by stages that set the output's labels. `is_raw` is whether
 /// the output sends a record with a single key as just its value.
-fn write(
+fn add_loki_write(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     output: &FluentBitPlugin<'_>,
@@ -423,10 +424,11 @@ fn write(
         stage.set("source", quote(&name(&path(tenant))));
         stages.block("stage.tenant", stage);
     }
-    let (mut found, mut fixed) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut fixed = Vec::new();
     // Fluent Bit removes the keys that become labels from the record.
     let mut removed = Vec::new();
-    for (label, value) in labels(output.settings) {
+    for (label, value) in list_labels(output.settings) {
         match value {
             LabelValue::Field(path) => {
                 if is_line(&path) || records::is_unavailable(pipeline, &path) {
@@ -498,8 +500,8 @@ fn remote_write(
     convert_settings(converter, FIELDS, output.settings);
     let mut endpoint = BlockBody::default();
     let uri = output.settings.text_of("uri");
-    endpoint.set("url", url(converter, output.settings, "80", uri));
-    client(converter, output.settings, &mut endpoint);
+    endpoint.set("url", build_url(converter, output.settings, "80", uri));
+    convert_client(converter, output.settings, &mut endpoint);
     let mut write = BlockBody::default();
     let added = output.settings.get("add_label").map(YamlNode::elements);
     let mut labels = Vec::new();
@@ -518,7 +520,7 @@ fn remote_write(
     pipeline.wiring.sinks.push(write);
 }
 
-fn otlp(
+fn convert_otlp(
     pipeline: &mut FluentBitPipeline<'_>,
     converter: &mut Converter,
     output: &FluentBitPlugin<'_>,
@@ -558,7 +560,7 @@ fn otlp(
     }
     let grpc = is_on(settings, "grpc");
     let mut client = BlockBody::default();
-    let endpoint = url(converter, settings, "80", "");
+    let endpoint = build_url(converter, settings, "80", "");
     client.set(
         "endpoint",
         if grpc {
@@ -570,7 +572,7 @@ fn otlp(
             endpoint
         },
     );
-    headers(converter, settings, &mut client);
+    convert_headers(converter, settings, &mut client);
     let mut tls = converter.part(TLS, settings);
     if grpc && !is_on(settings, "tls") {
         tls.set("insecure", "true");
@@ -590,7 +592,7 @@ fn otlp(
         if !grpc && !uri.is_empty() && uri != format!("/v1/{signal}") {
             exporter.set(
                 &format!("{signal}_endpoint"),
-                url(converter, settings, "80", uri),
+                build_url(converter, settings, "80", uri),
             );
         }
     }

@@ -19,7 +19,8 @@ const PATH_ATTRIBUTE: &str = "fluent.path";
 const UNIQUE_PARTS: [&str; 4] = ["index}", "uuid_flush}", "hex_random}", "hms_slice}"];
 
 pub(super) fn file(output: &Directive, components: &mut ComponentList) -> NextInputs {
-    let (chunk, mut group) = (ChunkKeys::of(output, "time"), StatementGroup::default());
+    let chunk = ChunkKeys::from_output(output, "time");
+    let mut group = StatementGroup::default();
     let is_gzip = match output.constant("compress") {
         None | Some("text") => false,
         Some("gz" | "gzip") => true,
@@ -29,7 +30,7 @@ pub(super) fn file(output: &Directive, components: &mut ComponentList) -> NextIn
         }
     };
     let template = file_name(output, &chunk) + if is_gzip { ".gz" } else { "" };
-    let mut body = lines(output, &chunk, &template, is_gzip, &mut group);
+    let mut body = format_lines(output, &chunk, &template, is_gzip, &mut group);
     if output
         .text("symlink_path")
         .is_some_and(|it| it.contains("${") || it.contains('%'))
@@ -42,7 +43,8 @@ pub(super) fn file(output: &Directive, components: &mut ComponentList) -> NextIn
 }
 
 fn file_name(output: &Directive, chunk: &ChunkKeys<'_>) -> String {
-    let (path, time) = (output.required_text("path"), chunk.time_slice());
+    let path = output.required_text("path");
+    let time = chunk.time_slice();
     let suffix = output.text("path_suffix").unwrap_or(".log");
     let suffix = if output.flag("add_path_suffix", true) {
         suffix
@@ -83,7 +85,8 @@ pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInpu
         output.require("ssl_verify_peer", "true");
     }
 
-    let (chunk, mut group) = (ChunkKeys::of(output, "time"), StatementGroup::default());
+    let chunk = ChunkKeys::from_output(output, "time");
+    let mut group = StatementGroup::default();
     let (extension, content_type) = match output.constant("store_as").unwrap_or("gzip") {
         "gzip" | "gzip_command" => ("gz", "application/x-gzip"),
         "json" => ("json", "application/json"),
@@ -94,7 +97,7 @@ pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInpu
             ("txt", "text/plain")
         }
     };
-    let mut body = lines(
+    let mut body = format_lines(
         output,
         &chunk,
         &object_key(output, &chunk, extension),
@@ -125,7 +128,8 @@ pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInpu
         body.append(role.arguments(&[("role_arn", "role_arn")]));
     }
     output.report(DiagnosticLevel::Warning, "an object is uploaded for each batch, so a period can have more objects than with Fluentd; raise `flush_timeout` for fewer");
-    let (mut queue, mut batch) = (ordered_queue(), BlockBody::default());
+    let mut queue = ordered_queue();
+    let mut batch = BlockBody::default();
     let interval = output
         .section("buffer")
         .unwrap_or(output)
@@ -159,7 +163,7 @@ fn object_key(output: &Directive, chunk: &ChunkKeys<'_>, extension: &str) -> Str
 }
 
 /// Computes each event's path and line, and returns the arguments that both exporters have.
-fn lines(
+fn format_lines(
     output: &Directive,
     chunk: &ChunkKeys<'_>,
     template: &str,

@@ -354,7 +354,7 @@ impl Directive {
             return;
         }
         for Parameter { key, line, .. } in self.parameters.iter().filter(|it| !it.is_used.get()) {
-            let reason = alternative(key);
+            let reason = suggest_alternative(key);
             report.error(*line, format!("`{key}` is not converted: {reason}"));
         }
         for child in &self.children {
@@ -366,7 +366,7 @@ impl Directive {
                     format!(
                         "`<{}>` is not converted: {}",
                         child.name,
-                        alternative(&child.name)
+                        suggest_alternative(&child.name)
                     ),
                 );
             }
@@ -384,7 +384,7 @@ fn is_listed(key: &str, patterns: &str) -> bool {
 }
 
 /// The advice for a parameter or section that nothing has read.
-fn alternative(name: &str) -> &'static str {
+fn suggest_alternative(name: &str) -> &'static str {
     match name {
         "security" | "shared_key" => {
             "Corten has no shared keys; authenticate with TLS client certificates"

@@ -40,9 +40,9 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
 
     let is_daily = output.flag("logstash_format", false);
     let mut group = StatementGroup::default();
-    index(output, is_daily, &mut group);
+    set_index(output, is_daily, &mut group);
     if output.flag("include_timestamp", false) || is_daily {
-        timestamp(output, &mut group);
+        set_timestamp(output, &mut group);
     } else {
         output.ignore(
             "time_key* time_precision",
@@ -56,7 +56,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     for key in output.array("remove_keys") {
         group.push(format!("delete_key(body, {})", quote(&key)));
     }
-    let mut body = connection(output);
+    let mut body = convert_connection(output);
     let mut date = output.arguments(&[
         ("logstash_prefix_separator", "prefix_separator"),
         ("logstash_dateformat", "date_format"),
@@ -71,14 +71,18 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     components.add_exporter("otelcol.exporter.elasticsearch", output, body, group)
 }
 
-fn index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
+fn set_index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
     let (key, default, unused) = if is_daily {
         ("logstash_prefix", "logstash", "index_name")
     } else {
         ("index_name", "fluentd", "logstash_prefix")
     };
     output.ignore(unused, "it has no effect with this `logstash_format`");
-    let name = ChunkKeys::of(output, "tag").expand(key, output.text(key).unwrap_or(default), group);
+    let name = ChunkKeys::from_output(output, "tag").expand(
+        key,
+        output.text(key).unwrap_or(default),
+        group,
+    );
     group.set(
         r#"attributes["elasticsearch.index"]"#,
         &format!("ToLowerCase({name})"),
@@ -86,7 +90,7 @@ fn index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
 }
 
 /// A record's own `@timestamp` is kept, and selects the daily index.
-fn timestamp(output: &Directive, group: &mut StatementGroup) {
+fn set_timestamp(output: &Directive, group: &mut StatementGroup) {
     output.require("time_key", "@timestamp");
     for format in ISO_8601.into_iter().chain(["%F %T", "%F %T %z"]) {
         group.set_if(
@@ -110,7 +114,7 @@ fn timestamp(output: &Directive, group: &mut StatementGroup) {
     group.set_if(TIMESTAMP, &formatted, &format!("{TIMESTAMP} == nil"));
 }
 
-fn connection(output: &Directive) -> BlockBody {
+fn convert_connection(output: &Directive) -> BlockBody {
     let [scheme, host, port, path] = [
         ("scheme", "http"),
         ("host", "localhost"),
@@ -140,10 +144,8 @@ fn connection(output: &Directive) -> BlockBody {
         );
     }
     let urls: Vec<_> = urls.iter().map(|it| expression(it)).collect();
-    let (mut body, mut client) = (
-        output.arguments(&others.map(|key| (key, key))),
-        BlockBody::default(),
-    );
+    let mut body = output.arguments(&others.map(|key| (key, key)));
+    let mut client = BlockBody::default();
     if urls.len() > 1 {
         body.set("additional_endpoints", list(&urls[1..]));
     }

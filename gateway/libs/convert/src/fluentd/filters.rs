@@ -14,8 +14,8 @@ use crate::body::quote;
 pub(super) fn convert(filter: &Directive) -> StatementGroup {
     let mut group = StatementGroup::default();
     match filter.plugin() {
-        "grep" => grep(filter, &mut group),
-        "parser" => parser(filter, &mut group),
+        "grep" => convert_grep(filter, &mut group),
+        "parser" => convert_parser(filter, &mut group),
         "record_transformer" => transformer::convert(filter, &mut group),
         "concat" => {
             filter.unsupported("join the lines in the `tail` input, with the `multiline` parser")
@@ -29,7 +29,7 @@ pub(super) fn convert(filter: &Directive) -> StatementGroup {
 }
 
 /// Fluentd merges all `<and>` sections into one, and all `<or>` sections too.
-fn grep(filter: &Directive, group: &mut StatementGroup) {
+fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
     for (kind, operator, has_top_level, negation) in [
         ("regexp", "and", true, "not "),
         ("regexp", "or", false, "not "),
@@ -83,7 +83,7 @@ fn grep_test(
     Some(format!("IsMatch({value}, {})", quote(&regex)))
 }
 
-fn parser(filter: &Directive, group: &mut StatementGroup) {
+fn convert_parser(filter: &Directive, group: &mut StatementGroup) {
     filter.ignore(
         "emit_invalid_record_to_error",
         "events that do not parse are counted and logged",
@@ -93,7 +93,7 @@ fn parser(filter: &Directive, group: &mut StatementGroup) {
         "invalid UTF-8 is always replaced",
     );
     let field = RecordField::new(filter, "key_name", filter.required("key_name"));
-    ParserSettings::of(filter, "").convert(
+    ParserSettings::from_plugin(filter, "").convert(
         &field.path(),
         !filter.flag("reserve_time", false),
         group,

@@ -20,10 +20,8 @@ pub(super) fn inject(output: &Directive, group: &mut StatementGroup) {
             &literal(section.text("hostname").unwrap_or(HOSTNAME)),
         );
     }
-    let (has_tag, has_time) = (
-        section.flag("include_tag_key", false),
-        section.flag("include_time_key", false),
-    );
+    let has_tag = section.flag("include_tag_key", false);
+    let has_time = section.flag("include_time_key", false);
     if let Some(key) = section.text("tag_key").or(has_tag.then_some("tag")) {
         group.set(&member("body", key), TAG);
     }

@@ -18,7 +18,9 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     if output.flag("time_as_integer", false) {
         group.set("time_unix_nano", "time_unix_nano / 1000000000 * 1000000000");
     }
-    let (mut active, mut standby, mut weights) = (Vec::new(), Vec::new(), Vec::new());
+    let mut active = Vec::new();
+    let mut standby = Vec::new();
+    let mut weights = Vec::new();
     for server in output.sections(&["server"]) {
         server.ignore("name", "");
         let address = host_and_port(

@@ -24,7 +24,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
     body.set("max_request_body_size", quote(&size_limit(source)));
     // The parameter `time` takes precedence over the record.
     let requested = group.variable(&["time_unix_nano"]);
-    let parser = ParserSettings::of(source, "in_http");
+    let parser = ParserSettings::from_plugin(source, "in_http");
     let decoded = ParserSettings {
         kind: "in_http",
         section: parser.section,

@@ -87,8 +87,8 @@ impl<'a> IncludedFiles<'a> {
     pub(crate) fn locate_all(&self, report: ConversionReport) -> ConversionReport {
         let mut located = ConversionReport::default();
         for diagnostic in report.finish() {
-            let place = self.locate(diagnostic.line.unwrap_or(1), diagnostic.message);
-            located.add(diagnostic.level, place.line, place.message);
+            let origin = self.locate(diagnostic.line.unwrap_or(1), diagnostic.message);
+            located.add(diagnostic.level, origin.line, origin.message);
         }
         located
     }

@@ -25,15 +25,18 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
     let (component, body) = match source.plugin() {
         "forward" => (
             "otelcol.receiver.fluentforward",
-            forward(source, &mut group),
+            convert_forward(source, &mut group),
         ),
         "http" => (
             "otelcol.receiver.fluenthttp",
             super::http::convert(source, &mut group),
         ),
-        "syslog" => ("otelcol.receiver.syslog", syslog(source, &mut group)),
-        "tail" => ("otelcol.receiver.filelog", tail(source, &mut group)),
-        "tcp" => ("otelcol.receiver.tcplog", tcp(source, &mut group)),
+        "syslog" => (
+            "otelcol.receiver.syslog",
+            convert_syslog(source, &mut group),
+        ),
+        "tail" => ("otelcol.receiver.filelog", convert_tail(source, &mut group)),
+        "tcp" => ("otelcol.receiver.tcplog", convert_tcp(source, &mut group)),
         "udp" => ("otelcol.receiver.syslog", convert_udp(source, &mut group)),
         "monitor_agent"
         | "prometheus"
@@ -117,7 +120,7 @@ fn preserve_whitespace(body: &mut BlockBody) {
     body.set("preserve_trailing_whitespaces", "true");
 }
 
-fn forward(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+fn convert_forward(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     source.ignore(
         "backlog linger_timeout send_keepalive_packet chunk_size_warn_limit",
         "it only tunes Fluentd's server",
@@ -138,8 +141,8 @@ fn forward(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body
 }
 
-fn tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
-    let parser = ParserSettings::of(source, "");
+fn convert_tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    let parser = ParserSettings::from_plugin(source, "");
     if source.text("delimiter").is_some_and(|it| it != "\n") {
         source.reject(
             "delimiter",
@@ -169,7 +172,12 @@ fn convert_udp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     source.ignore("message_length_limit body_size_limit", "");
     source.report(DiagnosticLevel::Warning, "packets are not truncated at `message_length_limit`, and whitespace around them is removed");
     group.set(TAG, &literal(source.required_text("tag")));
-    parse_line(&ParserSettings::of(source, ""), "body", false, group);
+    parse_line(
+        &ParserSettings::from_plugin(source, ""),
+        "body",
+        false,
+        group,
+    );
 
     let mut listener = BlockBody::default();
     listener.set("listen_address", address(source, "5160"));
@@ -181,7 +189,7 @@ fn convert_udp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body
 }
 
-fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     let transport = source
         .sections(&["transport"])
         .first()
@@ -202,7 +210,7 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     group.fail_if(&format!("{priority} == nil"));
     group.push(r#"replace_pattern(body, "^<[0-9]+>|\r?\n$", "")"#);
     group.set(SYSLOG_MESSAGE, "body");
-    let parser = ParserSettings::of(source, "syslog");
+    let parser = ParserSettings::from_plugin(source, "syslog");
     parser.section.require("with_priority", "true");
     parse_line(&parser, SYSLOG_MESSAGE, false, group);
     let mut name = |names: &str, number: String, key: &str| {
@@ -229,7 +237,8 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         TAG,
         &format!(r#"Concat([{prefix}, {facility}, {severity}], ".")"#),
     );
-    let (mut body, mut listener) = (BlockBody::default(), BlockBody::default());
+    let mut body = BlockBody::default();
+    let mut listener = BlockBody::default();
     listener.set("listen_address", address(source, "5140"));
     preserve_whitespace(&mut listener);
     server_tls(source, &mut listener);
@@ -239,7 +248,7 @@ fn syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body
 }
 
-fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     source.ignore(
         "refresh_interval rotate_wait follow_inodes read_lines_limit read_bytes_limit_per_second enable_stat_watcher enable_watch_timer open_on_every_update pos_file_compaction_interval skip_refresh_on_startup ignore_repeated_permission_error",
         "Corten polls files and follows their rotation",
@@ -250,13 +259,14 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body.set("include_file_name", "false");
     body.set("include_file_path", "true");
     preserve_whitespace(&mut body);
-    let parser = ParserSettings::of(source, "");
+    let parser = ParserSettings::from_plugin(source, "");
     let flush = source
         .duration("multiline_flush_interval")
         .filter(|_| parser.kind == "multiline");
     body.set("force_flush_period", flush.unwrap_or_else(|| quote("0s")));
     if parser.kind == "multiline" {
-        let (key, mut multiline) = ("format_firstline", BlockBody::default());
+        let key = "format_firstline";
+        let mut multiline = BlockBody::default();
         let regex =
             ruby_regex(parser.section, key, parser.section.required(key)).unwrap_or_default();
         // Fluentd starts an entry at the line that contains a match, not at the match.
@@ -293,14 +303,13 @@ fn tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn file_selection(source: &Directive) -> BlockBody {
-    let (path, mut excluded) = (source.required_text("path"), source.array("exclude_path"));
+    let path = source.required_text("path");
+    let mut excluded = source.array("exclude_path");
     if path.contains('%') || excluded.iter().any(|it| it.contains('%')) {
         source.reject("path", "replace the date directives with `*`");
     }
-    let (mut body, delimiter) = (
-        BlockBody::default(),
-        source.constant("path_delimiter").unwrap_or(","),
-    );
+    let mut body = BlockBody::default();
+    let delimiter = source.constant("path_delimiter").unwrap_or(",");
     let include = if is_dynamic(path) {
         format!(
             "string.split({}, {})",
@@ -335,7 +344,8 @@ fn file_selection(source: &Directive) -> BlockBody {
 
 /// In Ruby, a wildcard does not match the dot that starts a name, such as an editor's swap file.
 fn hidden_paths(source: &Directive, path: &str, delimiter: &str) -> Vec<String> {
-    let (mut hidden, mut names_hidden) = (Vec::new(), false);
+    let mut hidden = Vec::new();
+    let mut names_hidden = false;
     if path.contains("/*") || path.starts_with('*') {
         names_hidden = path
             .split(delimiter)

@@ -23,7 +23,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     }
     let mut group = StatementGroup::default();
     let topic_key = output.constant("topic_key").unwrap_or("topic");
-    topic(output, topic_key, &mut group);
+    set_topic(output, topic_key, &mut group);
     formatters::inject(output, &mut group);
     let mut excluded = output.array("exclude_fields");
     excluded.extend(
@@ -46,13 +46,14 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     group.set("body", &format!("ToBytes({})", line.expression));
 
     let label = components.label(output);
-    let exporter = components.add("otelcol.exporter.kafka", &label, producer(output));
+    let exporter = components.add("otelcol.exporter.kafka", &label, build_producer(output));
     let next = components.add_grouping(&label, &[TOPIC], &exporter);
     components.add_statements(&label, &[group], next)
 }
 
-fn topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
-    let (chunk, target) = (ChunkKeys::of(output, "topic"), member("attributes", TOPIC));
+fn set_topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
+    let chunk = ChunkKeys::from_output(output, "topic");
+    let target = member("attributes", TOPIC);
     if !chunk.has("tag")
         && output
             .section("inject")
@@ -74,8 +75,9 @@ fn topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
     }
 }
 
-fn producer(output: &Directive) -> BlockBody {
-    let (mut body, mut logs) = (BlockBody::default(), BlockBody::default());
+fn build_producer(output: &Directive) -> BlockBody {
+    let mut body = BlockBody::default();
+    let mut logs = BlockBody::default();
     let brokers = match output.text("brokers").unwrap_or("localhost:9092") {
         array if array.starts_with('[') => list(
             &output

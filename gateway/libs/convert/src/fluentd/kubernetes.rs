@@ -60,7 +60,8 @@ pub(crate) fn add_metadata(
     next: NextInputs,
     components: &mut ComponentList,
 ) -> NextInputs {
-    let (mut before, mut after) = (StatementGroup::default(), StatementGroup::default());
+    let mut before = StatementGroup::default();
+    let mut after = StatementGroup::default();
     before.condition = condition;
     for regex in LOG_TAGS {
         let arguments = format!("{TAG}, {}", quote(regex));
@@ -85,7 +86,7 @@ pub(crate) fn add_metadata(
             &member(NAMES, name),
         );
     }
-    let body = processor(extract(filter, &mut after));
+    let body = build_processor(build_extract_block(filter, &mut after));
     after.push(r#"delete_key(attributes, "fluent.kubernetes")"#);
 
     let label = components.label(filter);
@@ -115,7 +116,7 @@ fn report_missing_fields(filter: &Directive) {
 }
 
 /// Returns the `extract` block, and copies its attributes to the record.
-fn extract(filter: &Directive, group: &mut StatementGroup) -> BlockBody {
+fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockBody {
     let mut extract = BlockBody::default();
     extract.set("metadata", list(&POD_FIELDS.map(|it| quote(it.0))));
     for (attribute, field) in POD_FIELDS {
@@ -126,10 +127,8 @@ fn extract(filter: &Directive, group: &mut StatementGroup) -> BlockBody {
         .iter()
         .filter_map(|it| ruby_regex(filter, "annotation_match", it))
         .collect();
-    let (annotations, has_labels) = (
-        format!("(.*(?:{}).*)", patterns.join("|")),
-        !filter.flag("skip_labels", false),
-    );
+    let annotations = format!("(.*(?:{}).*)", patterns.join("|"));
+    let has_labels = !filter.flag("skip_labels", false);
     for (from, prefix, is_read) in [
         ("pod", "", true),
         (
@@ -146,7 +145,8 @@ fn extract(filter: &Directive, group: &mut StatementGroup) -> BlockBody {
             if !is_read || !is_wanted {
                 continue;
             }
-            let (field, mut rule) = (format!("{prefix}{kind}s"), BlockBody::default());
+            let field = format!("{prefix}{kind}s");
+            let mut rule = BlockBody::default();
             rule.set("from", quote(from));
             rule.set("key_regex", quote(regex));
             rule.set("tag_name", quote(&format!("{field}.$1")));
@@ -158,7 +158,7 @@ fn extract(filter: &Directive, group: &mut StatementGroup) -> BlockBody {
     extract
 }
 
-fn processor(extract: BlockBody) -> BlockBody {
+fn build_processor(extract: BlockBody) -> BlockBody {
     let [mut body, mut node, mut association] = [(); 3].map(|()| BlockBody::default());
     body.set("wait_for_metadata", "true");
     body.block("extract", extract);

@@ -23,14 +23,14 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     }
     output.require("extract_kubernetes_labels", "false");
     let mut group = StatementGroup::default();
-    let names = labels(output, &mut group);
+    let names = set_labels(output, &mut group);
     for accessor in output.array("remove_keys") {
         group.push(RecordField::new(output, "remove_keys", &accessor).deletion());
     }
-    line(output, &mut group);
+    format_line(output, &mut group);
 
     let label = components.label(output);
-    let exporter = add_writer(&label, writer(output), &names, components);
+    let exporter = add_writer(&label, build_writer(output), &names, components);
     components.add_statements(&label, &[group], exporter)
 }
 
@@ -44,7 +44,8 @@ pub(crate) fn add_writer(
     let mut next = components.add("loki.write", label, writer);
     // `otelcol.exporter.loki` adds this label.
     if !names.iter().any(|name| name == "exporter") {
-        let (mut relabel, mut rule) = (forward_to(&next), BlockBody::default());
+        let mut relabel = forward_to(&next);
+        let mut rule = BlockBody::default();
         rule.set("action", quote("labeldrop"));
         rule.set("regex", quote("exporter"));
         relabel.block("rule", rule);
@@ -60,7 +61,7 @@ fn forward_to(next: &[String]) -> BlockBody {
 }
 
 /// Moves fields to labels, and returns the names of all labels.
-fn labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
+fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     let mut names = Vec::new();
     for section in output.sections(&["label"]) {
         for (key, accessor) in section.pairs() {
@@ -69,7 +70,8 @@ fn labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
                 key,
                 if accessor.is_empty() { key } else { accessor },
             );
-            let (name, path) = (crate::events::label_name(key), field.path());
+            let name = crate::events::label_name(key);
+            let path = field.path();
             group.set_if(
                 &member("attributes", &name),
                 &path,
@@ -107,7 +109,7 @@ fn labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     names
 }
 
-fn line(output: &Directive, group: &mut StatementGroup) {
+fn format_line(output: &Directive, group: &mut StatementGroup) {
     group.set(r#"attributes["loki.format"]"#, &quote("raw"));
     if output.flag("drop_single_key", false) {
         group.set_if("body", "String(Values(body)[0])", "Len(body) == 1");
@@ -129,11 +131,12 @@ fn line(output: &Directive, group: &mut StatementGroup) {
     }
 }
 
-fn writer(output: &Directive) -> BlockBody {
+fn build_writer(output: &Directive) -> BlockBody {
     if output.text("tenant").is_some_and(|it| it.contains("${")) {
         output.reject("tenant", "set the tenant from a label with `stage.tenant`");
     }
-    let (mut body, mut endpoint) = (BlockBody::default(), BlockBody::default());
+    let mut body = BlockBody::default();
+    let mut endpoint = BlockBody::default();
     let url = output.required_text("url").trim_end_matches('/');
     endpoint.set("url", expression(&format!("{url}/loki/api/v1/push")));
     endpoint.append(output.arguments(&[

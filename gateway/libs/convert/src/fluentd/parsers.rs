@@ -24,7 +24,7 @@ pub(super) struct ParserSettings<'a> {
 
 impl<'a> ParserSettings<'a> {
     /// `default` is empty if the plugin requires a parser.
-    pub(super) fn of(plugin: &'a Directive, default: &'a str) -> Self {
+    pub(super) fn from_plugin(plugin: &'a Directive, default: &'a str) -> Self {
         let (section, kind) = match plugin.sections(&["parse"]).first().copied() {
             Some(section) => {
                 plugin.ignore(
@@ -77,7 +77,7 @@ impl<'a> ParserSettings<'a> {
                 return section
                     .sections(&["pattern"])
                     .into_iter()
-                    .flat_map(|pattern| Self::of(pattern, "").build_calls(source))
+                    .flat_map(|pattern| Self::from_plugin(pattern, "").build_calls(source))
                     .collect();
             }
             "syslog" => match section.constant("message_format") {
@@ -213,11 +213,16 @@ impl<'a> ParserSettings<'a> {
             regex if regex.starts_with('/') => custom("format", regex),
             "multiline" => custom("format1", &self.multiline_regex()),
             "apache2" => Some((
-                access_log(&format!("{} [^ ]*", word("host")), r#"(?:[^"]|\\")"#, ""),
+                access_log(
+                    &format!("{} [^ ]*", capture_word("host")),
+                    r#"(?:[^"]|\\")"#,
+                    "",
+                ),
                 ACCESS_TIME,
             )),
             "apache" => {
-                let combined = access_log(&format!("{} [^ ]*", word("host")), r#"[^"]"#, "");
+                let combined =
+                    access_log(&format!("{} [^ ]*", capture_word("host")), r#"[^"]"#, "");
                 // Unlike the other parsers, this one requires a protocol after the path.
                 let regex = combined.replace(r#"[^"]*?)(?: +\S*)?"#, r"[^ ]*) +\S*");
                 Some((regex, ACCESS_TIME))
@@ -226,7 +231,7 @@ impl<'a> ParserSettings<'a> {
                 let forwarded = r#"(?:\s+"?(?<http_x_forwarded_for>[^"]*)"?)?"#;
                 Some((
                     access_log(
-                        &["remote", "host"].map(word).join(" "),
+                        &["remote", "host"].map(capture_word).join(" "),
                         r#"[^"]"#,
                         forwarded,
                     ),
@@ -260,7 +265,7 @@ impl<'a> ParserSettings<'a> {
                 let process = r"(?<ident>[^ :\[]*)(?:\[(?<pid>\d+)\])?(?:[^:]*:)?";
                 let regex = format!(
                     "(?m)^(?<time>[^ ]*  ?[^ ]* [^ ]*) {} {process} *(?<message>.*)$",
-                    word("host")
+                    capture_word("host")
                 );
                 Some((regex, DefaultTime::Format("%b %d %H:%M:%S")))
             }
@@ -302,13 +307,13 @@ fn describe_null_values(section: &Directive, call: &mut ParseCall) {
     }
 }
 
-fn word(name: &str) -> String {
+fn capture_word(name: &str) -> String {
     format!("(?<{name}>[^ ]*)")
 }
 
 /// The combined log format. `quoted` matches a character between quotes.
 fn access_log(client: &str, quoted: &str, suffix: &str) -> String {
-    let [user, code, size] = ["user", "code", "size"].map(word);
+    let [user, code, size] = ["user", "code", "size"].map(capture_word);
     let request = format!(r#""(?<method>\S+)(?: +(?<path>{quoted}*?)(?: +\S*)?)?""#);
     let headers = format!(r#"(?: "(?<referer>{quoted}*)" "(?<agent>{quoted}*)"{suffix})?"#);
     format!(r"(?m)^{client} {user} \[(?<time>[^\]]*)\] {request} {code} {size}{headers}$")

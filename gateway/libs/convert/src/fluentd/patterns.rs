@@ -16,7 +16,7 @@ pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
             return ruby_regex(directive, &directive.name, pattern)
                 .map(|_| format!(r"\A{}\z", pattern.trim_matches('/')));
         }
-        Some(format!("^{}$", glob(pattern)?))
+        Some(format!("^{}$", translate_glob(pattern)?))
     };
     let regex = patterns
         .into_iter()
@@ -34,8 +34,9 @@ pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
     )
 }
 
-fn glob(mut rest: &str) -> Option<String> {
-    let (mut regex, mut depth) = (String::new(), 0);
+fn translate_glob(mut rest: &str) -> Option<String> {
+    let mut regex = String::new();
+    let mut depth = 0;
     while let Some(first) = rest.chars().next() {
         let is_last = |after: &str| after.is_empty() || after.starts_with([',', '}']);
         let escaped = escape(&first.to_string());
@@ -96,7 +97,8 @@ pub(crate) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option
 
 /// Whether a pattern has syntax that Go accepts with another meaning.
 fn means_something_else(source: &str) -> bool {
-    let (mut characters, mut in_class) = (source.chars(), false);
+    let mut characters = source.chars();
+    let mut in_class = false;
     while let Some(character) = characters.next() {
         let rest = characters.as_str();
         match character {

@@ -21,7 +21,7 @@ pub(super) struct ChunkKeys<'a> {
 
 impl<'a> ChunkKeys<'a> {
     /// `default` is the plugin's own chunk key.
-    pub(super) fn of(output: &'a Directive, default: &'a str) -> Self {
+    pub(super) fn from_output(output: &'a Directive, default: &'a str) -> Self {
         let mut chunk = Self {
             output,
             keys: vec![default],

@@ -44,7 +44,7 @@ fn read_into(
     reader.content(parent, file_depth, files)
 }
 
-fn include(
+fn include_files(
     mut parent: Directive,
     glob: &str,
     line: usize,
@@ -161,7 +161,7 @@ impl<'a> DirectiveReader<'a> {
                 let key = self.string(char::is_whitespace)?;
                 let value = self.value()?;
                 if key == "@include" || (key == "include" && directive.name.is_empty()) {
-                    directive = include(directive, &value, line, depth, files)?;
+                    directive = include_files(directive, &value, line, depth, files)?;
                 } else {
                     directive.push_parameter(key, value, line);
                 }
@@ -249,7 +249,9 @@ impl<'a> DirectiveReader<'a> {
 
     /// Reads up to the matching bracket, without comments and line breaks.
     fn json(&mut self) -> Option<String> {
-        let (mut text, mut depth, mut quote) = (String::new(), 0, None);
+        let mut text = String::new();
+        let mut depth = 0;
+        let mut quote = None;
         loop {
             let character = self.next_character()?;
             text.push(if character == '\n' { ' ' } else { character });

@@ -12,7 +12,8 @@ use crate::{body::quote, events::escape, report::DiagnosticLevel};
 pub(super) fn convert(output: &Directive) -> StatementGroup {
     output.ignore("emit_mode", "");
     let mut group = StatementGroup::default();
-    let (old, new) = (group.variable(&[TAG]), group.variable(&[]));
+    let old = group.variable(&[TAG]);
+    let new = group.variable(&[]);
     if let Some(prefix) = output.constant("remove_tag_prefix") {
         group.push(format!(
             r#"replace_pattern({old}, {}, "")"#,
@@ -35,7 +36,8 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
             );
         }
         let value = group.stringify(&RecordField::new(rule, "key", rule.required("key")).path());
-        let (template, is_inverted) = (rule.required_text("tag"), rule.flag("invert", false));
+        let template = rule.required_text("tag");
+        let is_inverted = rule.flag("invert", false);
         let Some(regex) = ruby_regex(rule, "pattern", rule.required("pattern")) else {
             continue;
         };

@@ -23,12 +23,12 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
         }
     }
     if filter.flag("renew_record", false) {
-        let kept: Vec<_> = filter
+        let keep_keys: Vec<_> = filter
             .array("keep_keys")
             .iter()
             .map(|it| quote(it))
             .collect();
-        group.push(format!("keep_keys(body, {})", list(&kept)));
+        group.push(format!("keep_keys(body, {})", list(&keep_keys)));
     }
     for member in members {
         // Unlike `set`, this also assigns null.
@@ -55,7 +55,8 @@ impl PlaceholderSyntax {
             return (!template.contains("${"))
                 .then(|| group.variable(&[&literal(template), &parsed]));
         }
-        let (mut parts, mut rest) = (Vec::new(), template);
+        let mut parts = Vec::new();
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once("${") {
             let (code, after) = after.split_once('}')?;
             let value = self.alternatives(code, group)?;

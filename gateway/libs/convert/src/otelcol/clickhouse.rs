@@ -29,7 +29,7 @@ const FIELDS: &[FieldMapping] = &[
     boolean("create_schema").default("true"),
     boolean("async_insert").default("true"),
     custom("table_engine", table_engine),
-    custom("endpoint", client).absent("none"),
+    custom("endpoint", convert_client).absent("none"),
     elsewhere("timeout"),
     elsewhere("tls"),
     block(
@@ -69,11 +69,9 @@ fn table_engine(converter: &mut Converter, exporter: &YamlNode, body: &mut Block
 }
 
 /// Converts the connection string of ClickHouse's Go driver.
-fn client(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
-    let (endpoint, line) = (
-        exporter.text_of("endpoint"),
-        exporter.get("endpoint").unwrap_or(exporter).line,
-    );
+fn convert_client(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+    let endpoint = exporter.text_of("endpoint");
+    let line = exporter.get("endpoint").unwrap_or(exporter).line;
     let (address, query) = endpoint.split_once('?').unwrap_or((endpoint, ""));
     let mut is_secure = exporter
         .get("tls")

@@ -57,7 +57,7 @@ const COUNT: &[FieldMapping] = &[
     elsewhere("metrics"),
     elsewhere("datapoints"),
     // This one field converts the counts of all signals.
-    custom("logs", counts).absent("one metric"),
+    custom("logs", convert_counts).absent("one metric"),
     unsupported("profiles", "this connector does not support profiles"),
 ];
 
@@ -71,7 +71,7 @@ const COUNTED: [(&str, &str, &str); 5] = [
 ];
 
 /// Converts each named metric to a block.
-fn counts(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
+fn convert_counts(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
     const METRIC: &[FieldMapping] = &[
         text("description"),
         ottl("conditions"),
@@ -83,17 +83,17 @@ fn counts(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody)
             .map(YamlNode::entries)
             .unwrap_or_default();
         for metric in metrics {
-            let mut made = BlockBody::default();
-            made.set("name", quote(&metric.key));
-            made.append(converter.convert(METRIC, &metric.value));
-            body.block(key, made);
+            let mut arguments = BlockBody::default();
+            arguments.set("name", quote(&metric.key));
+            arguments.append(converter.convert(METRIC, &metric.value));
+            body.block(key, arguments);
         }
         if metrics.is_empty() {
-            let mut made = BlockBody::default();
+            let mut arguments = BlockBody::default();
             let description = format!("The number of {what} observed.");
-            made.set("name", quote(own));
-            made.set("description", quote(&description));
-            body.block(key, made);
+            arguments.set("name", quote(own));
+            arguments.set("description", quote(&description));
+            body.block(key, arguments);
         }
     }
 }
@@ -150,7 +150,7 @@ const SPANMETRICS: &[FieldMapping] = &[
             body.set("aggregation_temporality", quote("DELTA"));
         }
     }),
-    custom("histogram", histogram).absent("explicit"),
+    custom("histogram", convert_histogram).absent("explicit"),
     duration("metrics_flush_interval").default("60s"),
     duration("metrics_expiration"),
     duration("series_expiration"),
@@ -177,7 +177,7 @@ const SPANMETRICS: &[FieldMapping] = &[
 ];
 
 /// Converts `histogram`, which requires a bucket type in the result.
-fn histogram(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
+fn convert_histogram(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBody) {
     const HISTOGRAM: &[FieldMapping] = &[
         boolean("disable"),
         text("unit").default("ms"),
@@ -187,15 +187,15 @@ fn histogram(converter: &mut Converter, connector: &YamlNode, body: &mut BlockBo
     ];
     let nothing = YamlNode::default();
     let histogram = connector.get("histogram").unwrap_or(&nothing);
-    let mut made = converter.convert(HISTOGRAM, histogram);
+    let mut arguments = converter.convert(HISTOGRAM, histogram);
     if histogram
         .entry("exponential")
         .or(histogram.entry("explicit"))
         .is_none()
     {
-        made.block("explicit", BlockBody::default());
+        arguments.block("explicit", BlockBody::default());
     }
-    body.block("histogram", made);
+    body.block("histogram", arguments);
 }
 
 const SERVICEGRAPH: &[FieldMapping] = &[

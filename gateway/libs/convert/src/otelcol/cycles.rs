@@ -13,12 +13,12 @@ pub(super) fn has_cycle(pipelines: &[CollectorPipeline], connectors: &YamlNode) 
     let mut consumers: HashMap<Instance<'_>, Vec<Instance<'_>>> = HashMap::new();
     for pipeline in pipelines {
         let mut stages = vec![connectors_in(&pipeline.receivers, connectors)];
-        let place = Some(pipeline.place.as_str());
+        let processor_scope = Some(pipeline.processor_scope.as_str());
         stages.extend(
             pipeline
                 .processors
                 .iter()
-                .map(|id| vec![(place, id.as_str())]),
+                .map(|id| vec![(processor_scope, id.as_str())]),
         );
         stages.push(connectors_in(&pipeline.exporters, connectors));
         for pair in stages.windows(2) {

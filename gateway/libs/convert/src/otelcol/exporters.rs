@@ -117,7 +117,7 @@ const OTLPHTTP: &[FieldMapping] = &[
         "client",
         &[
             also(HTTP_CLIENT),
-            custom("endpoint", endpoint).absent("none"),
+            custom("endpoint", set_endpoint).absent("none"),
         ],
     ),
     block("sending_queue", QUEUE),
@@ -232,11 +232,11 @@ const HEC_METADATA: &[FieldMapping] = &[
 ];
 
 /// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
-fn endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+fn set_endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     let endpoint = exporter.get("endpoint").cloned();
     body.set(
         "endpoint",
-        converter.text(&endpoint.unwrap_or(YamlNode::of(exporter.line, ""))),
+        converter.text(&endpoint.unwrap_or(YamlNode::string(exporter.line, ""))),
     );
 }
 

@@ -343,15 +343,15 @@ pub(super) fn convert(
         };
         let start = body.len();
         let label = label_of("", name);
-        let mut made = converter.convert(extension.fields, &entry.value);
+        let mut arguments = converter.convert(extension.fields, &entry.value);
         if let Some(path) = entry.value.get("filename") {
             let mut file = BlockBody::default();
             file.set("filename", converter.text(path));
             file.set("is_secret", "true");
             body.push(GeneratedBlock::new("local.file", &label, file));
-            made.set("token", format!("local.file.{label}.content"));
+            arguments.set("token", format!("local.file.{label}.content"));
         }
-        body.push(GeneratedBlock::new(extension.component, &label, made));
+        body.push(GeneratedBlock::new(extension.component, &label, arguments));
         body.set_origins(start, entry.line);
         let handler = format!("{}.{label}.handler", extension.component);
         converter.references.insert(name.to_owned(), handler);

@@ -32,7 +32,8 @@ impl PipelineBuilder<'_> {
         id: &str,
         settings: &YamlNode,
     ) -> BlockBody {
-        let (mut body, levels) = (BlockBody::default(), settings.get("priority_levels"));
+        let mut body = BlockBody::default();
+        let levels = settings.get("priority_levels");
         for level in levels.map(YamlNode::elements).unwrap_or_default() {
             body.block("priority_level", self.output_to(converter, id, Some(level)));
         }

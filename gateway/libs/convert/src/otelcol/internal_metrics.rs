@@ -89,7 +89,8 @@ fn configured_servers(
         return Vec::new();
     }
     converter.part(METRICS, metrics);
-    let (mut servers, mut pushers) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut pushers = Vec::new();
     for reader in metrics
         .get("readers")
         .map(YamlNode::elements)
@@ -129,7 +130,8 @@ fn pull_reader(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
             .and_then(|value| converter.source_text(value))
             .unwrap_or(default)
     };
-    let (host, port) = (or("host", "localhost"), or("port", "8888"));
+    let host = or("host", "localhost");
+    let port = or("port", "8888");
     let endpoint = match host.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("[{host}]:{port}"),
         Err(_) => format!("{host}:{port}"),

@@ -214,7 +214,7 @@ fn upgrade_log_level(exporter: &mut YamlNode) {
     if exporter.get("verbosity").is_none()
         && let Some(level) = exporter.take("loglevel")
     {
-        exporter.overlay_at(&["verbosity"], YamlNode::of(level.line, verbosity));
+        exporter.overlay_at(&["verbosity"], YamlNode::string(level.line, verbosity));
     }
 }
 
@@ -254,7 +254,7 @@ fn header_pairs_to_map(headers: &mut YamlNode) {
 /// Turns `profiles` and plain lists of conditions into groups of conditions.
 fn upgrade_filter(filter: &mut YamlNode) {
     let group = |context: Option<&str>, conditions: &YamlNode| {
-        let context = context.map(|name| YamlNode::of(conditions.line, name));
+        let context = context.map(|name| YamlNode::string(conditions.line, name));
         YamlNode::map(
             conditions.line,
             [
@@ -324,7 +324,8 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
     {
         // The connector must see the spans as they are at the processor's place in the pipeline.
         let group = format!("{}_after_spanmetrics", name.replace('/', "_"));
-        let (forward, rest) = (format!("forward/{group}"), format!("traces/{group}"));
+        let forward = format!("forward/{group}");
+        let rest = format!("traces/{group}");
         root.overlay_at(
             &["connectors", forward.as_str()],
             YamlNode::empty(pipeline.line),

@@ -25,14 +25,14 @@ const WRITE: &[FieldMapping] = &[within(
     "endpoint",
     &[
         text("endpoint").named("url"),
-        custom("headers", headers),
+        custom("headers", convert_headers),
         duration("timeout").named("remote_timeout").default("10s"),
         custom("tls", prometheus::tls),
     ],
 )];
 
 /// Converts the headers. The tenant header becomes an argument.
-fn headers(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+fn convert_headers(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     const TENANT: &str = "x-scope-orgid";
     const HEADERS: &[FieldMapping] = &[map("headers")];
     let Some(headers) = exporter.get("headers") else {
@@ -66,7 +66,8 @@ pub(super) fn write(
     let mut blocks = Vec::new();
     let disabled = disabled_labels(converter, source.settings);
     if !disabled.is_empty() {
-        let (mut relabel, mut rule) = (BlockBody::default(), BlockBody::default());
+        let mut relabel = BlockBody::default();
+        let mut rule = BlockBody::default();
         rule.set("action", quote("labeldrop"));
         rule.set("regex", quote(&disabled.join("|")));
         relabel.set("forward_to", list(&[receiver]));

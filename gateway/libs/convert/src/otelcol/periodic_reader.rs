@@ -11,7 +11,7 @@ use crate::{
 
 const CLIENT: &[FieldMapping] = &[
     text("compression"),
-    custom("headers", headers),
+    custom("headers", convert_headers),
     inexact("headers_list", "use `headers`"),
     within(
         "tls",
@@ -32,20 +32,22 @@ pub(super) fn convert(
     body: &mut BlockBody,
 ) -> Option<BlockBody> {
     let otlp = descend(reader, ["periodic", "exporter", "otlp"]);
-    let Some((otlp, (component, url))) = otlp.and_then(|otlp| Some((otlp, destination(otlp)?)))
+    let Some((otlp, (component, url))) =
+        otlp.and_then(|otlp| Some((otlp, find_destination(otlp)?)))
     else {
         let message = "this reader is not converted: expected a cumulative `otlp` exporter with a `protocol`, and an `endpoint` that starts with `http://` or `https://`";
         converter.report.inexact(reader.line, message);
         return None;
     };
-    let (mut exporter, mut client) = (BlockBody::default(), BlockBody::default());
+    let mut exporter = BlockBody::default();
+    let mut client = BlockBody::default();
     client.set("endpoint", converter.variables.expression(url));
     let mut settings = otlp.clone();
     if component == "otelcol.exporter.otlp" && url.starts_with("http://") {
         settings.inherit(MapEntry {
             key: "insecure".to_owned(),
             line: otlp.line,
-            value: YamlNode::of(otlp.line, "true"),
+            value: YamlNode::string(otlp.line, "true"),
         });
     }
     client.append(converter.part(CLIENT, &settings).without_empty_blocks());
@@ -56,7 +58,8 @@ pub(super) fn convert(
     exporter.block("client", client);
     body.push(GeneratedBlock::new(component, label, exporter));
 
-    let (mut pusher, mut output) = (BlockBody::default(), BlockBody::default());
+    let mut pusher = BlockBody::default();
+    let mut output = BlockBody::default();
     pusher.set("endpoint", quote(""));
     let interval = reader.get("periodic")?.text_of("interval");
     if !matches!(interval, "" | "0") {
@@ -71,7 +74,7 @@ pub(super) fn convert(
 }
 
 /// Returns the exporter component and its URL.
-fn destination(otlp: &YamlNode) -> Option<(&'static str, &str)> {
+fn find_destination(otlp: &YamlNode) -> Option<(&'static str, &str)> {
     let component = match otlp.text_of("protocol") {
         "http/protobuf" => "otelcol.exporter.otlphttp",
         "grpc" | "grpc/protobuf" => "otelcol.exporter.otlp",
@@ -84,7 +87,7 @@ fn destination(otlp: &YamlNode) -> Option<(&'static str, &str)> {
 }
 
 /// Converts a map, or a list of names and values.
-fn headers(converter: &mut Converter, otlp: &YamlNode, body: &mut BlockBody) {
+fn convert_headers(converter: &mut Converter, otlp: &YamlNode, body: &mut BlockBody) {
     let Some(headers) = otlp.get("headers") else {
         return;
     };

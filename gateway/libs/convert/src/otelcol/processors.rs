@@ -247,7 +247,7 @@ const MEMORY_LIMITER: &[FieldMapping] = &[
     mebibytes("spike_limit_mib").named("spike_limit"),
     number("limit_percentage"),
     ignored("ballast_size_mib", "Corten has no garbage collector"),
-    custom("spike_limit_percentage", spike).absent("a fifth"),
+    custom("spike_limit_percentage", convert_spike_limit).absent("a fifth"),
     duration("min_gc_interval_when_soft_limited").default("10s"),
     duration("min_gc_interval_when_hard_limited"),
     duration("max_gc_interval_when_soft_limited").default("30s"),
@@ -255,7 +255,7 @@ const MEMORY_LIMITER: &[FieldMapping] = &[
 ];
 
 /// The Collector's default is a fifth of the limit.
-fn spike(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+fn convert_spike_limit(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
     const SPIKE: &[FieldMapping] = &[number("spike_limit_percentage")];
     let limit = processor.text_of("limit_percentage").parse::<u64>();
     match (processor.get("spike_limit_percentage"), limit) {
@@ -326,7 +326,7 @@ const PROPERTIES: &[FieldMapping] = &[
     texts("span_names"),
     texts("log_bodies"),
     texts("log_severity_texts"),
-    custom("log_severity_number", severity),
+    custom("log_severity_number", convert_severity),
     texts("metric_names"),
     blocks("attributes", ATTRIBUTE).named("attribute"),
     blocks("resources", ATTRIBUTE).named("resource"),
@@ -335,7 +335,7 @@ const PROPERTIES: &[FieldMapping] = &[
 ];
 
 /// Converts a severity number to its name. Each level has four numbers.
-fn severity(converter: &mut Converter, properties: &YamlNode, body: &mut BlockBody) {
+fn convert_severity(converter: &mut Converter, properties: &YamlNode, body: &mut BlockBody) {
     let Some(severity) = properties.get("log_severity_number") else {
         return;
     };
@@ -434,21 +434,26 @@ const TRANSFORM: &[FieldMapping] = &[
     ),
     text("error_mode").default("ignore"),
     custom("trace_statements", |converter, map, body| {
-        statements(converter, map, "trace_statements", body)
+        convert_statements(converter, map, "trace_statements", body)
     }),
     custom("metric_statements", |converter, map, body| {
-        statements(converter, map, "metric_statements", body)
+        convert_statements(converter, map, "metric_statements", body)
     }),
     custom("log_statements", |converter, map, body| {
-        statements(converter, map, "log_statements", body)
+        convert_statements(converter, map, "log_statements", body)
     }),
     custom("profile_statements", |converter, map, body| {
-        statements(converter, map, "profile_statements", body)
+        convert_statements(converter, map, "profile_statements", body)
     }),
 ];
 
 /// Converts statement groups. A plain list of statements becomes one group.
-fn statements(converter: &mut Converter, processor: &YamlNode, key: &str, body: &mut BlockBody) {
+fn convert_statements(
+    converter: &mut Converter,
+    processor: &YamlNode,
+    key: &str,
+    body: &mut BlockBody,
+) {
     const GROUP: &[FieldMapping] = &[
         text("context"),
         ottl("statements"),
@@ -474,7 +479,7 @@ fn statements(converter: &mut Converter, processor: &YamlNode, key: &str, body: 
 }
 
 const RESOURCEDETECTION: &[FieldMapping] = &[
-    custom("detectors", detectors),
+    custom("detectors", convert_detectors),
     boolean("override").default("true"),
     duration("timeout").default("5s"),
     boolean("fail_on_missing_metadata"),
@@ -498,7 +503,7 @@ const RESOURCEDETECTION: &[FieldMapping] = &[
 ];
 
 /// Converts the detector list. Two detectors have different names in the result.
-fn detectors(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+fn convert_detectors(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
     let detectors = processor
         .get("detectors")
         .map(YamlNode::elements)

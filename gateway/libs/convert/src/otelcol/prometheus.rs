@@ -259,9 +259,9 @@ pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
         ),
     ];
     if let Some(tls) = exporter.get("tls") {
-        let made = converter.part(TLS, tls);
-        if !made.is_empty() {
-            body.block("tls_config", made);
+        let arguments = converter.part(TLS, tls);
+        if !arguments.is_empty() {
+            body.block("tls_config", arguments);
         }
     }
 }
@@ -294,7 +294,7 @@ pub(super) fn authorize(
     let Some(name) = auth.and_then(|auth| auth.get("authenticator")) else {
         return;
     };
-    match credentials(
+    match convert_credentials(
         converter,
         source.root,
         name.text().unwrap_or_default(),
@@ -315,7 +315,7 @@ pub(super) fn authorize(
 pub(super) const SIGV4: &str = "sigv4auth";
 
 /// Converts an auth extension to Prometheus HTTP client settings.
-fn credentials(
+fn convert_credentials(
     converter: &mut Converter,
     root: &YamlNode,
     id: &str,
@@ -353,16 +353,16 @@ fn credentials(
     let mut body = BlockBody::default();
     match parts(id).0 {
         "basicauth" | "basic_auth" => {
-            let made = converter.part(BASIC, extension.get("client_auth")?);
-            body.block("basic_auth", made);
+            let arguments = converter.part(BASIC, extension.get("client_auth")?);
+            body.block("basic_auth", arguments);
         }
         "bearertokenauth" | "bearer_token_auth" => {
-            let made = converter.part(BEARER, extension);
-            body.block("authorization", made);
+            let arguments = converter.part(BEARER, extension);
+            body.block("authorization", arguments);
         }
         SIGV4 if component == "prometheus.remote_write" => {
-            let made = converter.convert(SIGNATURE, extension);
-            body.block("sigv4", made);
+            let arguments = converter.convert(SIGNATURE, extension);
+            body.block("sigv4", arguments);
         }
         _ => return None,
     }

@@ -171,11 +171,11 @@ impl ReferenceResolver<'_> {
 
     fn resolve_string(&mut self, text: &str, depth: usize) -> Result<YamlNode, SyntaxError> {
         let Some((reference, "")) = parse_reference(text) else {
-            return Ok(YamlNode::of(self.line, &self.expand_text(text, depth)?));
+            return Ok(YamlNode::string(self.line, &self.expand_text(text, depth)?));
         };
         match self.look_up(&reference, depth)? {
             ProvidedValue::Known(value) => self.parse_value(&value, depth + 1),
-            ProvidedValue::Unknown(reference) => Ok(YamlNode::of(self.line, &reference)),
+            ProvidedValue::Unknown(reference) => Ok(YamlNode::string(self.line, &reference)),
         }
     }
 

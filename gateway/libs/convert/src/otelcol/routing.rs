@@ -23,13 +23,13 @@ pub(super) const CONNECTOR: CollectorComponent = CollectorComponent {
 const ROUTE: &[FieldMapping] = &[
     word("context"),
     text("condition"),
-    custom("statement", statement),
+    custom("statement", convert_statement),
     word("action").default("move"),
     elsewhere("pipelines"),
 ];
 
 /// Converts `route() where CONDITION`. Other statements also edit the data.
-fn statement(converter: &mut Converter, route: &YamlNode, body: &mut BlockBody) {
+fn convert_statement(converter: &mut Converter, route: &YamlNode, body: &mut BlockBody) {
     let text = route.text_of("statement").trim();
     let (call, condition) = text.split_once(" where ").unwrap_or((text, "true"));
     if call.trim() != "route()" {

@@ -101,7 +101,7 @@ const ELASTICSEARCH_FIELDS: &[FieldMapping] = &[
     unsupported("logs_dynamic_pipeline", "set `pipeline`"),
 ];
 
-fn endpoints(exporter: &YamlNode) -> &[YamlNode] {
+fn list_endpoints(exporter: &YamlNode) -> &[YamlNode] {
     exporter
         .get("endpoints")
         .map(YamlNode::elements)
@@ -109,7 +109,7 @@ fn endpoints(exporter: &YamlNode) -> &[YamlNode] {
 }
 
 fn first_endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
-    let listed = endpoints(exporter)
+    let listed = list_endpoints(exporter)
         .first()
         .or_else(|| exporter.get("endpoints"));
     match exporter.get("endpoint").or(listed) {
@@ -119,7 +119,7 @@ fn first_endpoint(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
 }
 
 fn additional_endpoints(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
-    let others: Vec<_> = endpoints(exporter)
+    let others: Vec<_> = list_endpoints(exporter)
         .iter()
         .skip(1)
         .map(|endpoint| converter.text(endpoint))
@@ -333,7 +333,7 @@ pub(super) const S3_EXPORTER: CollectorComponent = exporter(
             ],
         )
         .named("s3_uploader"),
-        custom("marshaler", marshaler),
+        custom("marshaler", convert_marshaler),
         block(
             "resource_attrs_to_s3",
             &[text("s3_bucket"), text("s3_prefix")],
@@ -344,7 +344,7 @@ pub(super) const S3_EXPORTER: CollectorComponent = exporter(
     ],
 );
 
-fn marshaler(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+fn convert_marshaler(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     let mut marshaler = BlockBody::default();
     one_of(
         converter,

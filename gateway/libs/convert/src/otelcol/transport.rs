@@ -35,7 +35,7 @@ pub(super) const CLIENT_TLS: &[FieldMapping] = &[
 ];
 
 /// Converts an `authenticator` to a reference to its component's handler.
-fn auth(converter: &mut Converter, map: &YamlNode, body: &mut BlockBody) {
+fn convert_auth(converter: &mut Converter, map: &YamlNode, body: &mut BlockBody) {
     let name = map.get("auth").and_then(|auth| auth.get("authenticator"));
     refer(converter, name, "auth", body);
 }
@@ -94,7 +94,7 @@ pub(super) const GRPC_SERVER: &[FieldMapping] = &[
     ),
     block("tls", SERVER_TLS),
     boolean("include_metadata"),
-    custom("auth", auth),
+    custom("auth", convert_auth),
 ];
 
 /// By default, Collector servers have no idle or request timeouts.
@@ -123,7 +123,7 @@ pub(super) const HTTP_SETTINGS: &[FieldMapping] = &[
     TCP_ONLY,
     duration("read_timeout"),
     boolean("keep_alives_enabled").default("true"),
-    custom("auth", auth),
+    custom("auth", convert_auth),
 ];
 
 const TCP_ONLY: FieldMapping = custom("transport", |converter, server, _| {
@@ -144,7 +144,7 @@ pub(super) const READ_ONLY_SERVER: &[FieldMapping] = &[
     duration("read_header_timeout").default("1m"),
     boolean("keep_alives_enabled").default("true"),
     map("response_headers"),
-    custom("auth", auth),
+    custom("auth", convert_auth),
     block("tls", SERVER_TLS),
     inexact(
         "cors",
@@ -175,7 +175,7 @@ pub(super) const GRPC_CLIENT: &[FieldMapping] = &[
     map("headers"),
     text("balancer_name").default("round_robin"),
     text("authority"),
-    custom("auth", auth),
+    custom("auth", convert_auth),
 ];
 
 pub(super) const HTTP_CLIENT: &[FieldMapping] = &[
@@ -203,7 +203,7 @@ pub(super) const HTTP_CLIENT: &[FieldMapping] = &[
     duration("http2_read_idle_timeout"),
     duration("http2_ping_timeout").default("15s"),
     boolean("force_attempt_http2").default("true"),
-    custom("auth", auth),
+    custom("auth", convert_auth),
 ];
 
 pub(super) const QUEUE: &[FieldMapping] = &[

@@ -16,8 +16,8 @@ pub(super) fn preset_rules(converter: &mut Converter, job: &YamlNode) -> BlockBo
     let rules = job.get("relabel_configs").map(YamlNode::elements);
     let rules = rules.unwrap_or_default();
     let mut body = BlockBody::default();
-    for (label, value) in defaults(job) {
-        if !rules.iter().any(|rule| reads(rule, &label)) {
+    for (label, value) in list_defaults(job) {
+        if !rules.iter().any(|rule| reads_label(rule, &label)) {
             continue;
         }
         let mut rule = BlockBody::default();
@@ -29,14 +29,14 @@ pub(super) fn preset_rules(converter: &mut Converter, job: &YamlNode) -> BlockBo
         rule.set("replacement", value.replace('$', "$$"));
         body.block("rule", rule);
     }
-    for rule in rules.iter().filter(|rule| removes(rule, "job")) {
+    for rule in rules.iter().filter(|rule| removes_label(rule, "job")) {
         let message = "this rule removes the `job` label, which `prometheus.scrape` adds again; drop it in `metric_relabel_configs` instead";
         converter.report.error(rule.line, message);
     }
     body
 }
 
-fn defaults(job: &YamlNode) -> Vec<(String, &str)> {
+fn list_defaults(job: &YamlNode) -> Vec<(String, &str)> {
     let fixed = [
         ("job", "job_name", ""),
         ("__scheme__", "scheme", "http"),
@@ -56,7 +56,7 @@ fn defaults(job: &YamlNode) -> Vec<(String, &str)> {
     fixed.chain(params).collect()
 }
 
-fn reads(rule: &YamlNode, label: &str) -> bool {
+fn reads_label(rule: &YamlNode, label: &str) -> bool {
     let sources = rule.get("source_labels").map(YamlNode::elements);
     let mut sources = sources.unwrap_or_default().iter();
     sources.any(|source| source.text() == Some(label))
@@ -67,7 +67,7 @@ fn reads(rule: &YamlNode, label: &str) -> bool {
         }
 }
 
-fn removes(rule: &YamlNode, label: &str) -> bool {
+fn removes_label(rule: &YamlNode, label: &str) -> bool {
     match rule.text_of("action").to_lowercase().as_str() {
         "labeldrop" => matches_name(rule, label) == Some(true),
         "labelkeep" => matches_name(rule, label) == Some(false),

@@ -29,7 +29,7 @@ const STAGES: &[Stage] = &[
         "stage.drop",
         &[
             text("drop_counter_reason"),
-            custom("source", sources),
+            custom("source", convert_sources),
             text("value"),
             text("separator"),
             text("expression"),
@@ -77,7 +77,7 @@ const STAGES: &[Stage] = &[
         "stage.match",
         &[
             text("selector"),
-            custom("stages", nested),
+            custom("stages", convert_nested),
             text("action").default("keep"),
             text("pipeline_name"),
             text("drop_counter_reason"),
@@ -153,7 +153,8 @@ pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut B
             converter.report.error(stage.line, message);
             continue;
         };
-        let (name, value) = (entry.key.as_str(), &entry.value);
+        let name = entry.key.as_str();
+        let value = &entry.value;
         let known = STAGES.iter().find(|(key, ..)| *key == name);
         if let Some((_, block, fields)) = known {
             let before = converter.report.errors();
@@ -165,10 +166,10 @@ pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut B
             }
         } else if let Some((_, block)) = VALUES.iter().find(|(key, _)| *key == name) {
             let mut inner = BlockBody::default();
-            inner.set("values", values(converter, value));
+            inner.set("values", convert_values(converter, value));
             body.block(block, inner);
         } else if name == "metrics" {
-            let inner = metrics(converter, value);
+            let inner = convert_metrics(converter, value);
             body.block("stage.metrics", inner);
         } else {
             let known = STAGES
@@ -183,7 +184,7 @@ pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut B
     }
 }
 
-fn values(converter: &mut Converter, value: &YamlNode) -> String {
+fn convert_values(converter: &mut Converter, value: &YamlNode) -> String {
     let kind = match value.content {
         NodeContent::Map(_) => crate::table::FieldKind::Map,
         _ => crate::table::FieldKind::Texts,
@@ -191,14 +192,14 @@ fn values(converter: &mut Converter, value: &YamlNode) -> String {
     converter.collection(kind, value)
 }
 
-fn nested(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
+fn convert_nested(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
     if let Some(stages) = stage.get("stages") {
         convert(converter, stages, body);
     }
 }
 
 /// Converts `source`, which is a name or a list of names.
-fn sources(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
+fn convert_sources(converter: &mut Converter, stage: &YamlNode, body: &mut BlockBody) {
     let sources = stage
         .get("source")
         .map(YamlNode::elements)
@@ -253,7 +254,7 @@ const METRIC: &[FieldMapping] = &[
     ),
 ];
 
-fn metrics(converter: &mut Converter, metrics: &YamlNode) -> BlockBody {
+fn convert_metrics(converter: &mut Converter, metrics: &YamlNode) -> BlockBody {
     let mut body = BlockBody::default();
     let mut entries: Vec<_> = metrics.entries().iter().collect();
     entries.sort_by_key(|entry| &entry.key);

@@ -34,7 +34,7 @@ const ENDPOINT: &[FieldMapping] = &[
         ],
     ),
     text("tenant_id"),
-    custom("drop_rate_limited_batches", retry),
+    custom("drop_rate_limited_batches", convert_retry),
     also(CLIENT),
     elsewhere("external_labels"),
     ignored("stream_lag_labels", "Corten has no stream lag metric"),
@@ -42,7 +42,7 @@ const ENDPOINT: &[FieldMapping] = &[
 
 const LIMITS: &[FieldMapping] = &[number("max_streams")];
 
-fn retry(_: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+fn convert_retry(_: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     if client.text_of("drop_rate_limited_batches") == "true" {
         body.set("retry_on_http_429", "false");
     }
@@ -62,13 +62,14 @@ pub(super) fn components(
     let single = root
         .get("client")
         .filter(|client| !client.text_of("url").is_empty());
-    let (mut blocks, mut receivers) = (Vec::new(), Vec::new());
+    let mut blocks = Vec::new();
+    let mut receivers = Vec::new();
     for (at, client) in clients.iter().chain(single).enumerate() {
         let label = numbered(&label(prefix), at);
         blocks.push(GeneratedBlock::new(
             "loki.write",
             &label,
-            write(converter, client, root),
+            build_loki_write(converter, client, root),
         ));
         receivers.push(format!("loki.write.{label}.receiver"));
     }
@@ -80,7 +81,7 @@ pub(super) fn components(
     (blocks, receivers)
 }
 
-fn write(converter: &mut Converter, client: &YamlNode, root: &YamlNode) -> BlockBody {
+fn build_loki_write(converter: &mut Converter, client: &YamlNode, root: &YamlNode) -> BlockBody {
     let mut write = BlockBody::default();
     let endpoint = converter.convert(ENDPOINT, client);
     write.block("endpoint", endpoint);

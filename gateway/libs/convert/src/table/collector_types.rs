@@ -43,7 +43,7 @@ impl Converter {
             }
             Some(text) => text
                 .split(',')
-                .map(|element| YamlNode::of(node.line, element))
+                .map(|element| YamlNode::string(node.line, element))
                 .collect(),
         }
     }

@@ -51,7 +51,7 @@ fn convert(condition: &VrlExpr, false_decides: bool) -> Option<String> {
             let function = if *sign == "==" { "eq" } else { "ne" };
             format!("({function} {} {})", operand(left)?, operand(right)?)
         }
-        VrlExpr::Call(call, arguments) => predicate(call, arguments)?,
+        VrlExpr::Call(call, arguments) => convert_predicate(call, arguments)?,
         _ => return None,
     };
     let mut guards = String::new();
@@ -81,7 +81,7 @@ fn required_fields(term: &VrlExpr, guards: &mut String) {
     }
 }
 
-fn predicate(call: &str, arguments: &[VrlExpr]) -> Option<String> {
+fn convert_predicate(call: &str, arguments: &[VrlExpr]) -> Option<String> {
     let [first, second] = arguments else {
         return None;
     };

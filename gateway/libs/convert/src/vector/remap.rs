@@ -284,7 +284,8 @@ impl RemapConverter<'_> {
             _ => return Err(UNSUPPORTED),
         };
         // Each label with the name of its extracted value, and each value with its key in the line.
-        let (mut labels, mut keys) = (Vec::new(), Vec::new());
+        let mut labels = Vec::new();
+        let mut keys = Vec::new();
         for path in self.read {
             let key = match prefix {
                 "" if path.starts_with("kubernetes.") => None,
@@ -398,7 +399,8 @@ impl RemapConverter<'_> {
     }
 
     fn set_field(&mut self, target: &str, value: &VrlExpr) -> Result<(), Inexact> {
-        let (label, is_used) = (name(target), self.read.contains(target));
+        let label = name(target);
+        let is_used = self.read.contains(target);
         let template = match value {
             VrlExpr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
             VrlExpr::Literal(text) => self.variables.expression(text),

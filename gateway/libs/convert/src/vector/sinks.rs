@@ -61,7 +61,7 @@ pub(super) fn consumer(sink: &MapEntry, form: DataModel) -> Option<DataConsumer>
         ("loki", "logs") => (DataModel::Lines, "loki.process"),
         ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
         ("opentelemetry", signal) => (DataModel::Signal(signal), "otelcol.exporter.otlphttp"),
-        ("console", _) => (form, console(form)),
+        ("console", _) => (form, convert_console(form)),
         _ => return None,
     };
     Some(DataConsumer::new(form, component, &key))
@@ -82,7 +82,7 @@ const CONSOLE_ENCODING: &[FieldMapping] = &[
     unsupported("only_fields", IN_LINE),
 ];
 
-fn console(form: DataModel) -> &'static str {
+fn convert_console(form: DataModel) -> &'static str {
     match form {
         DataModel::Lines => "loki.echo",
         DataModel::Series => "prometheus.echo",
@@ -96,9 +96,9 @@ pub(super) fn convert<'a>(
     sink: &'a MapEntry,
 ) {
     match converter.constant(&sink.value, "type") {
-        "loki" => loki(vector, converter, sink),
+        "loki" => convert_loki(vector, converter, sink),
         "prometheus_remote_write" => remote_write(vector, converter, sink),
-        "opentelemetry" => otlp(vector, converter, sink),
+        "opentelemetry" => convert_otlp(vector, converter, sink),
         "console" => {
             if encodes_fields(sink) {
                 if let Some(encoding) = sink.value.get("encoding") {
@@ -226,9 +226,9 @@ const TLS: &[FieldMapping] = &[
 
 /// Converts TLS settings for a Prometheus-style HTTP client.
 pub(super) fn tls(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
-    let made = client_tls(converter, client);
-    if !made.is_empty() {
-        body.block("tls_config", made);
+    let tls_config = client_tls(converter, client);
+    if !tls_config.is_empty() {
+        body.block("tls_config", tls_config);
     }
 }
 
@@ -236,9 +236,9 @@ fn client_tls(converter: &mut Converter, client: &YamlNode) -> BlockBody {
     let Some(tls) = client.get("tls") else {
         return BlockBody::default();
     };
-    let mut made = converter.convert(TLS, tls);
+    let mut tls_config = converter.convert(TLS, tls);
     if tls.text_of("verify_certificate") == "false" {
-        made.set("insecure_skip_verify", "true");
+        tls_config.set("insecure_skip_verify", "true");
     } else {
         converter.require(
             tls,
@@ -247,11 +247,11 @@ fn client_tls(converter: &mut Converter, client: &YamlNode) -> BlockBody {
             "set `server_name` to a name in the certificate",
         );
     }
-    made
+    tls_config
 }
 
 /// Converts the request headers. Concurrency and retries are automatic.
-fn request(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+fn convert_request(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     const FOUND: &str = "request concurrency adapts automatically";
     const TRIED: &str = "requests are retried until the backend accepts them";
     const REQUEST: &[FieldMapping] = &[
@@ -272,7 +272,11 @@ fn request(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     }
 }
 
-fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a MapEntry) {
+fn convert_loki<'a>(
+    vector: &mut VectorTopology<'a>,
+    converter: &mut Converter,
+    sink: &'a MapEntry,
+) {
     const ENDPOINT: &[FieldMapping] = &[
         elsewhere("endpoint"),
         elsewhere("path"),
@@ -280,7 +284,7 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         elsewhere("structured_metadata"),
         elsewhere("tenant_id"),
         elsewhere("encoding"),
-        custom("request", request),
+        custom("request", convert_request),
         custom("auth", auth),
         custom("tls", tls),
         custom("out_of_order_action", |converter, sink, _| {
@@ -321,8 +325,8 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
         }
     }
     endpoint.append(convert_settings(converter, ENDPOINT, &sink.value));
-    keep(vector, converter, sink, &mut stages);
-    encoding(converter, sink, &mut stages);
+    add_label_stages(vector, converter, sink, &mut stages);
+    check_encoding(converter, sink, &mut stages);
     let key = label(&sink.key);
     stages.set("forward_to", list(&[format!("loki.write.{key}.receiver")]));
     vector
@@ -338,7 +342,7 @@ fn loki<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
 }
 
 /// Checks the encoding. Only the `text` and `raw_message` codecs send the line unchanged.
-fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) {
+fn check_encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) {
     const ENCODING: &[FieldMapping] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
@@ -380,7 +384,7 @@ fn encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut BlockBody) 
 }
 
 /// Adds the stages that set a sink's labels and structured metadata.
-fn keep<'a>(
+fn add_label_stages<'a>(
     vector: &VectorTopology<'a>,
     converter: &mut Converter,
     sink: &'a MapEntry,
@@ -392,7 +396,9 @@ fn keep<'a>(
         let Some(templates) = sink.value.get(key) else {
             continue;
         };
-        let (mut fixed, mut found, mut all) = (Vec::new(), Vec::new(), false);
+        let mut fixed = Vec::new();
+        let mut found = Vec::new();
+        let mut all = false;
         for entry in templates.entries() {
             let target = label_name(&entry.key);
             let text = entry.value.text().unwrap_or_default();
@@ -438,12 +444,12 @@ fn keep<'a>(
                         .map(|(_, path)| format!(" .{}", name(path)))
                         .collect();
                     let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
-                    let mut made = BlockBody::default();
+                    let mut stage = BlockBody::default();
                     // Another label may still need the field that has this label's name.
                     let rendered = format!("rendered_{target}");
-                    made.set("source", quote(&rendered));
-                    made.set("template", converter.variables.expression(&text));
-                    stages.block("stage.template", made);
+                    stage.set("source", quote(&rendered));
+                    stage.set("template", converter.variables.expression(&text));
+                    stages.block("stage.template", stage);
                     found.push((target, quote(&rendered)));
                 }
                 _ => fixed.push((target, converter.variables.expression(text))),
@@ -469,7 +475,7 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
                 text("endpoint").named("url"),
                 custom("auth", auth),
                 custom("tls", tls),
-                custom("request", request),
+                custom("request", convert_request),
                 custom("tenant_id", |converter, sink, body| {
                     check_tenant(converter, sink);
                     let tenant = sink.get("tenant_id").cloned().unwrap_or_default();
@@ -507,7 +513,11 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
         .push(block("prometheus.remote_write", &sink.key, write));
 }
 
-fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'a MapEntry) {
+fn convert_otlp<'a>(
+    vector: &mut VectorTopology<'a>,
+    converter: &mut Converter,
+    sink: &'a MapEntry,
+) {
     const PROTOCOL: &[FieldMapping] = &[
         elsewhere("type"),
         elsewhere("uri"),
@@ -572,7 +582,7 @@ fn otlp<'a>(vector: &mut VectorTopology<'a>, converter: &mut Converter, sink: &'
             client.set("endpoint", converter.variables.expression(uri));
         }
     }
-    request(converter, protocol, &mut client);
+    convert_request(converter, protocol, &mut client);
     let tls = client_tls(converter, protocol);
     if !tls.is_empty() {
         client.block("tls", tls);

@@ -25,13 +25,13 @@ type Source = (
 const SOURCES: &[Source] = &[
     ("docker_logs", DataModel::Lines, lines::docker),
     ("file", DataModel::Lines, lines::files),
-    ("fluent", DataModel::Signal("logs"), fluent),
+    ("fluent", DataModel::Signal("logs"), convert_fluent),
     ("host_metrics", DataModel::Series, series::host),
     ("internal_metrics", DataModel::Series, series::internal),
     ("journald", DataModel::Lines, lines::journal),
     ("kafka", DataModel::Lines, lines::kafka),
     ("kubernetes_logs", DataModel::Lines, lines::pods),
-    ("opentelemetry", DataModel::Signal("logs"), otlp),
+    ("opentelemetry", DataModel::Signal("logs"), convert_otlp),
     (
         "prometheus_remote_write",
         DataModel::Series,
@@ -136,7 +136,7 @@ fn duration(text: &str) -> Option<Duration> {
     Some(duration).filter(|duration| !duration.is_zero())
 }
 
-fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+fn convert_fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
     const FIELDS: &[FieldMapping] = &[
         text("address").named("endpoint"),
         unsupported("tls", "terminate TLS in a proxy"),
@@ -154,7 +154,7 @@ fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &M
         "Unix sockets are not supported",
     );
     let body = convert_settings(converter, FIELDS, source);
-    telemetry(
+    add_otlp_receiver(
         vector,
         "otelcol.receiver.fluentforward",
         source,
@@ -163,7 +163,7 @@ fn fluent(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &M
     );
 }
 
-fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+fn convert_otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
     const SERVER: &[FieldMapping] = &[
         text("address").named("endpoint"),
         unsupported(
@@ -183,11 +183,11 @@ fn otlp(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &Map
     ];
     let body = convert_settings(converter, FIELDS, source);
     let signals = &["metrics", "logs", "traces"];
-    telemetry(vector, "otelcol.receiver.otlp", source, body, signals);
+    add_otlp_receiver(vector, "otelcol.receiver.otlp", source, body, signals);
 }
 
 /// Adds an OTLP receiver with an output for each signal.
-fn telemetry(
+fn add_otlp_receiver(
     vector: &mut VectorTopology<'_>,
     component: &str,
     source: &MapEntry,

@@ -42,7 +42,7 @@ pub(super) fn consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<Dat
     let key = label(&transform.key);
     match form.describe() {
         "logs" if kind.ends_with("route") => {
-            let names = routes(transform).into_iter();
+            let names = list_routes(transform).into_iter();
             let consumer = |(route, _)| {
                 DataConsumer::new(
                     DataModel::Lines,
@@ -98,7 +98,7 @@ fn text_of_condition(condition: &YamlNode) -> &str {
 }
 
 /// Returns a route transform's outputs with their conditions.
-fn routes(transform: &MapEntry) -> Vec<(&str, &YamlNode)> {
+fn list_routes(transform: &MapEntry) -> Vec<(&str, &YamlNode)> {
     let named = transform
         .value
         .get("route")
@@ -137,12 +137,12 @@ pub(super) fn convert<'a>(
         return;
     }
     match (kind, form.describe()) {
-        ("remap", "metrics") => series(vector, converter, transform),
-        ("remap", _) => remapped(vector, converter, transform),
-        ("filter", _) => filter(vector, converter, transform),
-        ("sample", _) => sample(vector, converter, transform),
-        ("throttle", _) => throttle(vector, converter, transform),
-        _ => route(vector, converter, transform),
+        ("remap", "metrics") => convert_metric_tags(vector, converter, transform),
+        ("remap", _) => convert_remap(vector, converter, transform),
+        ("filter", _) => convert_filter(vector, converter, transform),
+        ("sample", _) => convert_sample(vector, converter, transform),
+        ("throttle", _) => convert_throttle(vector, converter, transform),
+        _ => convert_route(vector, converter, transform),
     }
 }
 
@@ -156,7 +156,7 @@ fn convert_settings(
 }
 
 /// Adds a `loki.process` that forwards to the consumers of one output.
-fn lines(
+fn add_loki_process(
     vector: &mut VectorTopology<'_>,
     transform: &MapEntry,
     output: &str,
@@ -192,7 +192,7 @@ const REMAP: &[FieldMapping] = &[
     ignored("runtime", "stages have only one runtime"),
 ];
 
-fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_remap(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
     convert_settings(converter, REMAP, transform);
     let mut stages = BlockBody::default();
     if let Some(program) = transform.value.get("source") {
@@ -204,11 +204,15 @@ fn remapped(vector: &mut VectorTopology<'_>, converter: &mut Converter, transfor
             &mut stages,
         );
     }
-    lines(vector, transform, "", stages);
+    add_loki_process(vector, transform, "", stages);
 }
 
 /// Converts assignments and deletions of metric tags to relabel rules.
-fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_metric_tags(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    transform: &MapEntry,
+) {
     convert_settings(converter, REMAP, transform);
     let tag = |expression: &vrl::VrlExpr| match expression {
         vrl::VrlExpr::Field(path) => path.strip_prefix("tags.").map(label_name),
@@ -253,17 +257,21 @@ fn series(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
         .push(block(SERIES, &transform.key, relabel));
 }
 
-fn filter(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_filter(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    transform: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[elsewhere("condition")];
     convert_settings(converter, FIELDS, transform);
     let mut stages = BlockBody::default();
     if let Some(condition) = transform.value.get("condition") {
         match template_of(converter, condition) {
             Some(test) => keep(&test, &mut stages),
-            None => unreadable(converter, condition, &label(&transform.key)),
+            None => report_unreadable(converter, condition, &label(&transform.key)),
         }
     }
-    lines(vector, transform, "", stages);
+    add_loki_process(vector, transform, "", stages);
 }
 
 /// Converts a condition to a template, if it is VRL and has an exact equivalent.
@@ -285,7 +293,7 @@ fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     Some(template)
 }
 
-fn unreadable(converter: &mut Converter, condition: &YamlNode, label: &str) {
+fn report_unreadable(converter: &mut Converter, condition: &YamlNode, label: &str) {
     let message = format!(
         "this condition has no exact equivalent: rewrite it as a `stage.drop` or `stage.match` \
          in `{LINES}.{label}`"
@@ -294,7 +302,7 @@ fn unreadable(converter: &mut Converter, condition: &YamlNode, label: &str) {
 }
 
 /// Adds one component per route.
-fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("route"),
         elsewhere("routes"),
@@ -303,7 +311,7 @@ fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: 
     convert_settings(converter, FIELDS, transform);
     let exclusive = transform.value.text_of("type") == "exclusive_route";
     let mut before: Vec<String> = Vec::new();
-    for (output, condition) in routes(transform) {
+    for (output, condition) in list_routes(transform) {
         let mut stages = BlockBody::default();
         match template_of(converter, condition) {
             Some(test) => {
@@ -316,13 +324,13 @@ fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: 
                 }
                 before.push(test);
             }
-            None => unreadable(
+            None => report_unreadable(
                 converter,
                 condition,
                 &label(&format!("{}_{output}", transform.key)),
             ),
         }
-        lines(vector, transform, output, stages);
+        add_loki_process(vector, transform, output, stages);
     }
     let rest = vector.consumers(&transform.key, "_unmatched", DataModel::Lines);
     if !rest.is_empty() {
@@ -335,7 +343,11 @@ fn route(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: 
     }
 }
 
-fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_sample(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    transform: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("rate"),
         elsewhere("ratio"),
@@ -372,10 +384,14 @@ fn sample(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform:
             converter.report.error(transform.line, message);
         }
     }
-    lines(vector, transform, "", stages);
+    add_loki_process(vector, transform, "", stages);
 }
 
-fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transform: &MapEntry) {
+fn convert_throttle(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    transform: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("threshold"),
         elsewhere("window_secs"),
@@ -413,5 +429,5 @@ fn throttle(vector: &mut VectorTopology<'_>, converter: &mut Converter, transfor
             converter.report.error(transform.line, message);
         }
     }
-    lines(vector, transform, "", stages);
+    add_loki_process(vector, transform, "", stages);
 }

@@ -61,12 +61,15 @@ const NESTING_MAX: usize = 50;
 pub(super) fn program(text: &str) -> Vec<(usize, VrlStatement)> {
     let tokens = lex(text);
     let mut statements = Vec::new();
-    let (mut begin, mut depth) = (0, 0_i32);
+    let mut begin = 0;
+    let mut depth = 0_i32;
     for (at, (token, _)) in tokens.iter().enumerate() {
         match token {
             VrlToken::Sign("(" | "[" | "{") => depth += 1,
             VrlToken::Sign(")" | "]" | "}") => depth -= 1,
-            VrlToken::End | VrlToken::Sign(";") if depth <= 0 && !continues(&tokens, at) => {
+            VrlToken::End | VrlToken::Sign(";")
+                if depth <= 0 && !statement_continues(&tokens, at) =>
+            {
                 if at > begin {
                     let parser = VrlParser::new(&tokens[begin..at]);
                     statements.push((tokens[begin].1, parser.statement()));
@@ -80,7 +83,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, VrlStatement)> {
 }
 
 /// Whether a statement continues after a line break.
-fn continues(tokens: &[(VrlToken, usize)], at: usize) -> bool {
+fn statement_continues(tokens: &[(VrlToken, usize)], at: usize) -> bool {
     let operator = |token: Option<&(VrlToken, usize)>| {
         matches!(
             token,
@@ -112,12 +115,13 @@ pub(super) fn condition(text: &str) -> Option<VrlExpr> {
 
 fn lex(text: &str) -> Vec<(VrlToken, usize)> {
     let mut tokens = Vec::new();
-    let (mut rest, mut line) = (text, 0);
+    let mut rest = text;
+    let mut line = 0;
     while let Some(first) = rest.chars().next() {
         let (token, length) = match first {
             '\n' => (Some(VrlToken::End), 1),
             '#' => (None, rest.find('\n').unwrap_or(rest.len())),
-            '"' => match quoted(rest, 1) {
+            '"' => match lex_quoted(rest, 1) {
                 // String interpolation is not supported.
                 (Some(VrlToken::Text(text)), length) if text.contains("{{") => {
                     (Some(VrlToken::Sign("%")), length)
@@ -125,7 +129,7 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
                 other => other,
             },
             '.' => field(rest),
-            'r' | 's' if rest[1..].starts_with('\'') => raw(rest),
+            'r' | 's' if rest[1..].starts_with('\'') => lex_raw(rest),
             first if first.is_ascii_digit() => {
                 let end = rest.find(|character: char| {
                     !(character.is_ascii_digit() || character == '.' || character == '_')
@@ -166,7 +170,7 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
 }
 
 /// Lexes a double-quoted string and returns its length.
-fn quoted(text: &str, begin: usize) -> (Option<VrlToken>, usize) {
+fn lex_quoted(text: &str, begin: usize) -> (Option<VrlToken>, usize) {
     let mut found = String::new();
     let mut characters = text[begin..].char_indices();
     while let Some((at, character)) = characters.next() {
@@ -186,7 +190,7 @@ fn quoted(text: &str, begin: usize) -> (Option<VrlToken>, usize) {
 }
 
 /// Lexes `r'...'` or `s'...'`, in which only the quote is escaped.
-fn raw(text: &str) -> (Option<VrlToken>, usize) {
+fn lex_raw(text: &str) -> (Option<VrlToken>, usize) {
     let mut escaped = false;
     let end = text[2..].find(|character: char| {
         let ends = character == '\'' && !escaped;
@@ -246,7 +250,7 @@ fn field(text: &str) -> (Option<VrlToken>, usize) {
         path.push_str(segment);
         rest = tail;
         if segment.is_empty() && rest.starts_with('"') {
-            let (token, length) = quoted(rest, 1);
+            let (token, length) = lex_quoted(rest, 1);
             if let Some(VrlToken::Text(key)) = token {
                 path.push_str(&self::segment(&key));
             }

@@ -122,7 +122,7 @@ fn convert_rewrite_tag(filter: &Directive, originals: &mut StatementGroup) -> St
         .clone()
         .unwrap_or_else(|| "true".to_owned());
     let new_tag = emitted.variable(&[]);
-    let is_kept = originals.variable(&[]);
+    let keeps_original = originals.variable(&[]);
     for (key, rule) in filter.rules(&["rule"]) {
         let [field, pattern, template, keep] = split_words(rule);
         let Some(keep) = crate::scalar::boolean(keep) else {
@@ -140,13 +140,13 @@ fn convert_rewrite_tag(filter: &Directive, originals: &mut StatementGroup) -> St
             &format!("{new_tag} == nil and {selected} and {matches}"),
         );
         originals.set_if(
-            &is_kept,
+            &keeps_original,
             &keep.to_string(),
-            &format!("{is_kept} == nil and {matches}"),
+            &format!("{keeps_original} == nil and {matches}"),
         );
     }
 
-    originals.drop_if(&format!("{is_kept} == false"));
+    originals.drop_if(&format!("{keeps_original} == false"));
     emitted.drop_if(&format!("{new_tag} == nil"));
     emitted.set(TAG, &new_tag);
     emitted

@@ -6,7 +6,7 @@ use crate::{
     yaml::YamlNode,
 };
 
-pub(super) const FIELDS: &[FieldMapping] = &[custom("sources", sources)];
+pub(super) const FIELDS: &[FieldMapping] = &[custom("sources", convert_sources)];
 
 const SOURCE: &[FieldMapping] = &[
     elsewhere("name"),
@@ -48,7 +48,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("workflow", "invoke_workflow"),
 ];
 
-fn sources(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
+fn convert_sources(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody) {
     for source in processor
         .get("sources")
         .map(YamlNode::elements)
@@ -66,9 +66,9 @@ fn sources(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody
         converter.report.inexact(source.line, message);
         let [overwrites, removes] = ["overwrite", "remove_originals"]
             .map(|key| converter.constant(source, key).eq_ignore_ascii_case("true"));
-        let nodes: Vec<_> = statements(overwrites, removes)
+        let nodes: Vec<_> = build_statements(overwrites, removes)
             .iter()
-            .map(|statement| YamlNode::of(source.line, statement))
+            .map(|statement| YamlNode::string(source.line, statement))
             .collect();
         let mut group = BlockBody::default();
         group.set("context", quote("span"));
@@ -77,13 +77,11 @@ fn sources(converter: &mut Converter, processor: &YamlNode, body: &mut BlockBody
     }
 }
 
-fn statements(overwrites: bool, removes: bool) -> Vec<String> {
+fn build_statements(overwrites: bool, removes: bool) -> Vec<String> {
     let mut statements = Vec::new();
     for &(key, name) in RENAMES {
-        let (from, to) = (
-            format!("attributes[{key:?}]"),
-            format!("attributes[\"gen_ai.{name}\"]"),
-        );
+        let from = format!("attributes[{key:?}]");
+        let to = format!("attributes[\"gen_ai.{name}\"]");
         let value = if name == "response.finish_reasons" {
             format!("[{from}]")
         } else {

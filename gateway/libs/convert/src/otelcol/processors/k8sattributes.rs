@@ -34,15 +34,15 @@ pub(super) const FIELDS: &[FieldMapping] = &[
             .into_iter()
             .flat_map(|associations| associations.elements())
         {
-            let made = match association.get("sources") {
+            let arguments = match association.get("sources") {
                 Some(_) => converter.convert(SOURCES, association),
                 None => {
-                    let mut made = crate::body::BlockBody::default();
-                    made.block("source", converter.convert(SOURCE, association));
-                    made
+                    let mut arguments = crate::body::BlockBody::default();
+                    arguments.block("source", converter.convert(SOURCE, association));
+                    arguments
                 }
             };
-            body.block("pod_association", made);
+            body.block("pod_association", arguments);
         }
     }),
     block("exclude", &[blocks("pods", &[text("name")]).named("pod")]),

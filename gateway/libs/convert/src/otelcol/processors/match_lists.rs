@@ -85,7 +85,7 @@ fn set_conditions(
             .entries()
             .iter()
             .filter(|property| property.key != unused_key)
-            .map(|property| alternatives(converter, property, is_regexp))
+            .map(|property| list_alternatives(converter, property, is_regexp))
             .filter(|tests| !tests.is_empty())
             .collect();
         let tests = if argument == "metric" && key == "exclude" {
@@ -116,13 +116,17 @@ fn set_conditions(
         }
         let nodes: Vec<_> = conditions
             .iter()
-            .map(|text| YamlNode::of(lists.line, text))
+            .map(|text| YamlNode::string(lists.line, text))
             .collect();
         body.set(argument, converter.ottl(&nodes));
     }
 }
 
-fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool) -> Vec<String> {
+fn list_alternatives(
+    converter: &mut Converter,
+    property: &MapEntry,
+    is_regexp: bool,
+) -> Vec<String> {
     let values = property.value.elements();
     let path = match property.key.as_str() {
         _ if values.is_empty() => return Vec::new(),
@@ -132,7 +136,7 @@ fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool)
         "bodies" => "body.string",
         "severity_texts" => "severity_text",
         "expressions" => return metric_expressions::convert(converter, values),
-        "severity_number" => return severity(converter, &property.value),
+        "severity_number" => return convert_severity(converter, &property.value),
         "attributes" | "record_attributes" => {
             return vec![all_attributes(converter, "attributes", values, is_regexp)];
         }
@@ -157,11 +161,11 @@ fn alternatives(converter: &mut Converter, property: &MapEntry, is_regexp: bool)
     }
     texts
         .iter()
-        .map(|value| comparison(path, &quote(value), is_regexp))
+        .map(|value| build_comparison(path, &quote(value), is_regexp))
         .collect()
 }
 
-fn comparison(path: &str, value: &str, is_regexp: bool) -> String {
+fn build_comparison(path: &str, value: &str, is_regexp: bool) -> String {
     if is_regexp {
         format!("IsMatch({path}, {value})")
     } else {
@@ -178,9 +182,9 @@ fn all_attributes(
     let mut tests = Vec::new();
     for attribute in attributes {
         let path = format!("{map}[{}]", quote(attribute.text_of("key")));
-        match attribute.get("value").map(literal) {
+        match attribute.get("value").map(format_literal) {
             None => tests.push(format!("{path} != nil")),
-            Some(Some(value)) => tests.push(comparison(&path, &value, is_regexp)),
+            Some(Some(value)) => tests.push(build_comparison(&path, &value, is_regexp)),
             Some(None) => converter.report.error(
                 attribute.line,
                 "`value` must be a string, number or boolean",
@@ -190,7 +194,7 @@ fn all_attributes(
     tests.join(" and ")
 }
 
-fn severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
+fn convert_severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
     let minimum = match converter.constant(settings, "min") {
         // Only `match_undefined` matches the severity 0.
         "" => "TRACE".to_owned(),
@@ -212,7 +216,7 @@ fn severity(converter: &mut Converter, settings: &YamlNode) -> Vec<String> {
 }
 
 /// Formats a value as an OTTL literal, keeping the type of numbers and booleans.
-fn literal(value: &YamlNode) -> Option<String> {
+fn format_literal(value: &YamlNode) -> Option<String> {
     let text = value.text()?;
     let is_typed =
         value.is_plain() && (text.parse::<f64>().is_ok() || matches!(text, "true" | "false"));

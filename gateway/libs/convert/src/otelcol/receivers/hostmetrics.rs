@@ -13,12 +13,12 @@ use crate::{
 pub(super) const FIELDS: &[FieldMapping] = &[
     text("root_path"),
     also(SCHEDULE),
-    custom("scrapers", scrapers),
+    custom("scrapers", convert_scrapers),
     ignored("metadata_collection_interval", "it applies only to logs"),
 ];
 
 /// The result has one map of metrics for all scrapers.
-fn scrapers(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockBody) {
+fn convert_scrapers(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockBody) {
     let Some(scrapers) = receiver.get("scrapers") else {
         return;
     };

@@ -8,7 +8,7 @@ use crate::{
 
 pub(super) const FIELDS: &[FieldMapping] = &[
     text("subscription"),
-    custom("encoding", encoding),
+    custom("encoding", convert_encoding),
     text("compression"),
     boolean("ignore_encoding_error"),
     text("endpoint"),
@@ -31,7 +31,7 @@ const FLOW_CONTROL: &[FieldMapping] = &[
     ),
 ];
 
-fn encoding(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockBody) {
+fn convert_encoding(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockBody) {
     match converter.constant(receiver, "encoding") {
         "" => {}
         name @ ("otlp_proto_log" | "otlp_proto_metric" | "otlp_proto_trace" | "raw_text") => {

@@ -101,7 +101,7 @@ pub(super) const HTTPCHECK: &[FieldMapping] =
 
 const TARGET: &[FieldMapping] = &[
     elsewhere("endpoint"),
-    custom("endpoints", endpoints).absent("[]"),
+    custom("endpoints", convert_endpoints).absent("[]"),
     text("method").default("GET"),
     text("body"),
     duration("timeout"),
@@ -109,7 +109,7 @@ const TARGET: &[FieldMapping] = &[
     unsupported("validations", "use `prometheus.exporter.blackbox`"),
 ];
 
-fn endpoints(converter: &mut Converter, target: &YamlNode, body: &mut BlockBody) {
+fn convert_endpoints(converter: &mut Converter, target: &YamlNode, body: &mut BlockBody) {
     let nodes = ["endpoint", "endpoints"]
         .into_iter()
         .filter_map(|key| target.get(key));
@@ -122,7 +122,7 @@ fn endpoints(converter: &mut Converter, target: &YamlNode, body: &mut BlockBody)
 
 pub(super) const KAFKA: &[FieldMapping] = &[
     custom("brokers", |converter, receiver, body| {
-        let default = YamlNode::of(receiver.line, "localhost:9092");
+        let default = YamlNode::string(receiver.line, "localhost:9092");
         let brokers = receiver.get("brokers").unwrap_or(&default);
         body.set("brokers", converter.collection(FieldKind::Texts, brokers));
     })

@@ -85,14 +85,14 @@ const PULL: &[FieldMapping] = &[text("project_id"), text("subscription")];
 const PUSH: &[FieldMapping] = &[duration("push_timeout")];
 
 pub(in crate::promtail) fn convert(job: &mut JobConversion<'_>, converter: &mut Converter) {
-    kafka(job, converter);
+    convert_kafka(job, converter);
     event_hubs(job, converter);
-    cloudflare(job, converter);
-    gcplog(job, converter);
-    heroku(job, converter);
+    convert_cloudflare(job, converter);
+    convert_gcplog(job, converter);
+    convert_heroku(job, converter);
 }
 
-fn kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
+fn convert_kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.kafka";
     let entry = job.node.entry("kafka");
     let Some(kafka) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -150,7 +150,7 @@ fn filters_by_category(rule: &YamlNode) -> bool {
 }
 
 /// The Cloudflare source has no relabel rules, so they become a separate component.
-fn cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
+fn convert_cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.cloudflare";
     let entry = job.node.entry("cloudflare");
     let Some(cloudflare) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -170,7 +170,7 @@ fn cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
+fn convert_gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.gcplog";
     let entry = job.node.entry("gcplog");
     let Some(gcplog) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
@@ -190,7 +190,7 @@ fn gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-fn heroku(job: &mut JobConversion<'_>, converter: &mut Converter) {
+fn convert_heroku(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.heroku";
     let entry = job.node.entry("heroku_drain");
     let Some(heroku) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {

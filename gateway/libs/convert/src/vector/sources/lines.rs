@@ -16,7 +16,12 @@ use crate::{
 };
 
 /// Adds a source component that forwards to the source's consumers.
-fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &MapEntry, mut body: BlockBody) {
+fn add_log_source(
+    vector: &mut VectorTopology<'_>,
+    component: &str,
+    source: &MapEntry,
+    mut body: BlockBody,
+) {
     let receivers = vector.receivers(&source.key, "", DataModel::Lines);
     body.set("forward_to", list(&receivers));
     vector
@@ -26,7 +31,7 @@ fn lines(vector: &mut VectorTopology<'_>, component: &str, source: &MapEntry, mu
 }
 
 /// A component with rules that others refer to.
-fn relabel(
+fn add_relabel(
     vector: &mut VectorTopology<'_>,
     source: &MapEntry,
     rules: Vec<BlockBody>,
@@ -154,11 +159,11 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         matching.set("ignore_older_than", quote(&syntax::format_duration(age)));
     }
     body.block("file_match", matching);
-    tail(vector, converter, source, body, BlockBody::default());
+    add_file_source(vector, converter, source, body, BlockBody::default());
 }
 
 /// Adds a file source, followed by a `loki.process` if there are stages.
-fn tail(
+fn add_file_source(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -189,7 +194,7 @@ fn tail(
         stages.block("stage.multiline", stage);
     }
     if stages.is_empty() {
-        return lines(vector, "loki.source.file", source, body);
+        return add_log_source(vector, "loki.source.file", source, body);
     }
     let name = label(&source.key);
     body.set(
@@ -200,7 +205,7 @@ fn tail(
         .wiring
         .sources
         .push(block("loki.source.file", &source.key, body));
-    lines(vector, "loki.process", source, stages);
+    add_log_source(vector, "loki.process", source, stages);
 }
 
 /// The pod metadata fields and the discovery labels that they come from.
@@ -323,7 +328,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     body.block("file_match", matching);
     let mut stages = BlockBody::default();
     stages.block("stage.cri", BlockBody::default());
-    tail(vector, converter, source, body, stages);
+    add_file_source(vector, converter, source, body, stages);
 }
 
 pub(super) fn journal(
@@ -417,8 +422,8 @@ pub(super) fn journal(
         let units: Vec<_> = units.map(|unit| escape(&whole(unit))).collect();
         rules.push(choice(UNIT, &units.join("|"), "drop"));
     }
-    relabel(vector, source, rules, &mut body);
-    lines(vector, "loki.source.journal", source, body);
+    add_relabel(vector, source, rules, &mut body);
+    add_log_source(vector, "loki.source.journal", source, body);
 }
 
 pub(super) fn docker(
@@ -514,12 +519,12 @@ pub(super) fn docker(
         rule.set("regex", quote("/?(.*)"));
         rules.push(rule);
     }
-    relabel(vector, source, rules, &mut body);
+    add_relabel(vector, source, rules, &mut body);
     if let Some(multiline) = source.value.entry("multiline") {
         let message = "`multiline` is not converted: add a `loki.process` with a `stage.multiline`";
         converter.report.error(multiline.line, message);
     }
-    lines(vector, "loki.source.docker", source, body);
+    add_log_source(vector, "loki.source.docker", source, body);
 }
 
 pub(super) fn syslog(
@@ -561,8 +566,8 @@ pub(super) fn syslog(
     let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&vector.read, META);
-    relabel(vector, source, rules, &mut body);
-    lines(vector, "loki.source.syslog", source, body);
+    add_relabel(vector, source, rules, &mut body);
+    add_log_source(vector, "loki.source.syslog", source, body);
 }
 
 pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
@@ -611,6 +616,6 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         converter.report.inexact(source.line, message);
     }
     let rules = events::rules(&vector.read, META);
-    relabel(vector, source, rules, &mut body);
-    lines(vector, "loki.source.kafka", source, body);
+    add_relabel(vector, source, rules, &mut body);
+    add_log_source(vector, "loki.source.kafka", source, body);
 }

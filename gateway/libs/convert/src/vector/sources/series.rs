@@ -20,7 +20,7 @@ const INTERVALS: &[FieldMapping] = &[
 ];
 
 /// Adds a scrape of these targets.
-fn series(
+fn add_scrape(
     vector: &mut VectorTopology<'_>,
     source: &MapEntry,
     targets: String,
@@ -79,14 +79,14 @@ pub(super) fn scrape(
             url.text().unwrap_or_default(),
         ));
     }
-    series(vector, source, list(&targets), body);
+    add_scrape(vector, source, list(&targets), body);
 }
 
 const NAMES: &str =
     "the metrics have different names in Corten; update the dashboards and alerts that use them";
 
 pub(super) fn host(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
-    own(vector, converter, source, "prometheus.exporter.unix");
+    convert_own_metrics(vector, converter, source, "prometheus.exporter.unix");
 }
 
 pub(super) fn internal(
@@ -94,10 +94,10 @@ pub(super) fn internal(
     converter: &mut Converter,
     source: &MapEntry,
 ) {
-    own(vector, converter, source, "prometheus.exporter.self");
+    convert_own_metrics(vector, converter, source, "prometheus.exporter.self");
 }
 
-fn own(
+fn convert_own_metrics(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -138,7 +138,7 @@ fn own(
         .sources
         .push(block(component, &source.key, BlockBody::default()));
     let targets = format!("{component}.{}.targets", label(&source.key));
-    series(vector, source, targets, BlockBody::default());
+    add_scrape(vector, source, targets, BlockBody::default());
 }
 
 pub(super) fn written(
