@@ -210,7 +210,10 @@ impl MetadataCombinations {
     }
 
     fn count(&self) -> usize {
-        self.seen.lock().len()
+        self.seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .len()
     }
 
     fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {

@@ -12,6 +12,7 @@ use otelcol_shared::OutputBlock;
 use prometheus_pipeline::{MetricsReceiver, scrape};
 use protos::prometheus::LabelSet;
 use support::blocks::rule::{self, RuleBlock};
+use tokio_util::sync::CancellationToken;
 
 use super::children::RunReceiver;
 use crate::receiver::prometheus;
@@ -54,7 +55,7 @@ impl TemplateJobs {
             scrapers.push(Arc::new(scraper));
         }
 
-        Ok(Box::new(move |stop| {
+        Ok(Box::new(move |stop: CancellationToken| {
             let runs: Vec<_> = scrapers
                 .iter()
                 .map(|scraper| scraper.clone().run(stop.clone()).boxed())
