@@ -68,7 +68,7 @@ pub(super) fn keep_labels(
 
     let path = storage.join(FILE_NAME);
     let previous = load_history(&path)?;
-    let (files, history) = relabel(format, &files, &previous);
+    let (files, history) = restore_labels(format, &files, &previous);
     if history != previous
         && let Err(error) = write_history(&path, &history)
     {
@@ -94,13 +94,13 @@ pub(super) fn keep_output_labels(
     if previous.is_empty() && output.is_file() {
         let replaced = fs::read(output)
             .map_err(|error| format!("cannot read {}: {error}", output.display()))?;
-        (_, previous) = relabel(format, &[SourceFile::from_bytes("", &replaced)], &[]);
+        (_, previous) = restore_labels(format, &[SourceFile::from_bytes("", &replaced)], &[]);
     }
     if previous.is_empty() || !has_unstable_labels(&format) {
         return Ok(text.to_owned());
     }
 
-    let (files, history) = relabel(format, &[SourceFile::new("", text)], &previous);
+    let (files, history) = restore_labels(format, &[SourceFile::new("", text)], &previous);
     if history != previous {
         write_history(&path, &history)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -139,7 +139,7 @@ fn write_history(path: &Path, history: &[ComponentIdentity]) -> io::Result<()> {
 }
 
 /// Returns the relabelled files and the new history.
-fn relabel(
+fn restore_labels(
     format: Format,
     files: &[SourceFile],
     previous: &[ComponentIdentity],
