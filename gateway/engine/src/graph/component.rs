@@ -165,7 +165,7 @@ impl ComponentContext {
     #[must_use]
     pub fn with_own_port(&self, consumer: Option<Arc<dyn Consumer>>) -> Self {
         let port = Arc::new(ComponentPort::new(self.id.clone(), &self.services));
-        port.lead_to(consumer);
+        port.set_consumer(consumer);
         Self {
             port,
             ..self.clone()

@@ -210,10 +210,7 @@ impl MetadataCombinations {
     }
 
     fn count(&self) -> usize {
-        self.seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .len()
+        self.seen.lock().len()
     }
 
     fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {

@@ -3,16 +3,13 @@
 //! Each exporter merges requests on its own, so counting there would repeat a batch for every
 //! exporter, and would stop during an outage.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use engine::{
     batch::{MergeSettings, RequestMetadata, Signal},
     graph::ComponentContext,
 };
+use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge, histogram::Histogram};
 use support::component_metrics::{ComponentLabels, counter, gauge};
 use tokio::{
@@ -90,10 +87,7 @@ impl BatchMetrics {
         let key = (signal, metadata);
         let now = Instant::now();
 
-        let mut open_batches = self
-            .open_batches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open_batches = self.open_batches.lock();
         let was_idle = open_batches.is_empty();
         let mut batch = open_batches.remove(&key).unwrap_or(OpenBatch {
             items: 0,
@@ -133,10 +127,7 @@ impl BatchMetrics {
     /// Returns the time until the next batch expires.
     fn close_expired_batches(&self) -> Option<Duration> {
         let timeout = Duration::from_millis(self.settings.wait_milliseconds);
-        let mut open_batches = self
-            .open_batches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open_batches = self.open_batches.lock();
         for (_, batch) in open_batches.extract_if(|_, batch| batch.opened_at.elapsed() >= timeout) {
             self.sizes.observe(batch.items as f64);
             self.timeout_triggers.inc();
