@@ -52,6 +52,15 @@ const EXEMPT: &[&str] = &[
     "process/matcher.rs MatchStage.pipeline_name",
 ];
 
+/// The crates whose blocks other crates read.
+const SHARED: [&str; 5] = [
+    "cloud/src",
+    "engine/src",
+    "kubernetes/src",
+    "shared/src",
+    "support/src",
+];
+
 /// An argument or a keyword.
 struct Declaration {
     owner: String,
@@ -296,7 +305,7 @@ fn scope(file: &Path, is_private: bool) -> PathBuf {
     match (is_private, file.ends_with("mod.rs")) {
         (true, true) => file.parent().unwrap().to_owned(),
         (true, false) => file.with_extension(""),
-        _ if source.ends_with("common/src") || source.ends_with("engine/src") => PathBuf::new(),
+        _ if SHARED.iter().any(|shared| source.ends_with(shared)) => PathBuf::new(),
         _ => source.to_owned(),
     }
 }
