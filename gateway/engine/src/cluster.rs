@@ -34,6 +34,7 @@ pub(crate) use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
     BLOCK_HASH, DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
 };
+pub(crate) use handlers::NO_HANDLER;
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;
 pub use handover::HandoverTimes;

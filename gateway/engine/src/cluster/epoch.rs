@@ -34,6 +34,8 @@ use crate::batch::{QueueLocation, SeriesTakeover};
 #[derive(Debug, Default)]
 pub(crate) struct DeliverySchedule {
     pub(crate) epoch: u64,
+    /// The fingerprint of the epoch's ring, unless other members may have used another ring since.
+    pub(super) ring: Option<u64>,
     pub(crate) tenure: KeyTenure,
     /// The backlogs of other members, including those that are absent and still awaited.
     pub(crate) peer_heads: Vec<QueueHead>,

@@ -8,7 +8,7 @@ use super::{PeerAck, PeerRequest};
 use crate::batch::{MemoryReservation, Refusal};
 
 /// Members of all versions recognise a missing handler by this text.
-pub(super) const NO_HANDLER: &str = "does not accept data from peers on this node";
+pub(crate) const NO_HANDLER: &str = "does not accept data from peers on this node";
 
 /// The future returned by [`PeerHandler::handle`].
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;

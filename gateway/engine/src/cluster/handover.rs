@@ -85,6 +85,8 @@ struct HandoverTask {
     leased: Vec<(Arc<OwnershipSnapshot>, u64)>,
     /// The ring of the last handover, unless other members may have owned this node's keys since.
     previous_ring: Option<Ring>,
+    /// The rings that this node has reported but not used. Other members may have used them.
+    skipped_rings: Vec<Ring>,
     /// When the handover in progress ends without an agreement.
     deadline: Option<Instant>,
 }
@@ -135,6 +137,7 @@ impl Handovers {
             current,
             leased: Vec::new(),
             previous_ring: None,
+            skipped_rings: Vec::new(),
             deadline: None,
         };
 
@@ -197,6 +200,9 @@ impl HandoverTask {
         let latest = self.node.owners.borrow_and_update().clone();
         if !Arc::ptr_eq(&latest, &self.current) {
             let replaced = std::mem::replace(&mut self.current, latest);
+            if !replaced.is_agreed() && self.report.ring == Some(replaced.fingerprint()) {
+                self.skip_ring(&replaced);
+            }
             self.leased.push((replaced, self.report.epoch));
             self.begin();
         }
@@ -235,6 +241,17 @@ impl HandoverTask {
             self.report.changing_since = Some(now);
             self.report.next_epoch = now.max(self.report.epoch.saturating_add(1));
         }
+    }
+
+    /// Records that the ring has changed again during a handover. It may have changed back, in which
+    /// case the members' reports from before the handover would look like an agreement.
+    fn skip_ring(&mut self, skipped: &OwnershipSnapshot) {
+        self.skipped_rings.extend(skipped.ring().cloned());
+        self.report.next_epoch = self.report.next_epoch.saturating_add(1);
+        self.stalls.require_current_reports();
+        self.node
+            .schedule
+            .send_modify(|schedule| schedule.ring = None);
     }
 
     /// Treats all keys as moved if other members have had them while this node was cut off.
@@ -310,7 +327,11 @@ impl HandoverTask {
                 schedule
                     .tenure
                     .record(me, self.previous_ring.as_ref(), ring, epoch);
+                for skipped in self.skipped_rings.drain(..) {
+                    schedule.tenure.record(me, Some(&skipped), ring, epoch);
+                }
             }
+            schedule.ring = Some(self.current.fingerprint());
         });
         self.previous_ring = self.current.ring().cloned();
         self.deadline = None;

@@ -188,7 +188,10 @@ impl ClusterNode {
     ///
     /// A peer may complete a handover first, and what it then forwards must not count as data from
     /// before the handover. Requests under the old ring must not wait: the handover waits for them.
-    pub async fn wait_for_handover_to(&self, ring: u64) {
+    ///
+    /// Returns whether data that was routed by this ring can be stored in order. It cannot if the
+    /// ring changed again before this node had started an epoch for it.
+    pub(crate) async fn wait_for_handover_to(&self, ring: u64) -> bool {
         self.wait_for_rejoin().await;
         let mut owners = self.owners();
         let current = owners.borrow_and_update().clone();
@@ -199,6 +202,12 @@ impl ClusterNode {
                 Ok(()) = owners.changed() => {}
             }
         }
+
+        let is_agreed = owners.borrow().is_agreed();
+        is_agreed
+            || self
+                .schedule()
+                .is_some_and(|schedule| schedule.ring == Some(ring))
     }
 
     /// The inputs for ordering queues across nodes, or `None` without a cluster.

@@ -111,6 +111,11 @@ impl RecordOrder {
         })
     }
 
+    /// Whether the queue is ordered across nodes.
+    pub(super) fn has_epochs(&self) -> bool {
+        self.scopes.is_some()
+    }
+
     /// Whether series that moved here in this epoch have to wait.
     pub(super) fn has_backlog_before(&self, epoch: u64) -> bool {
         if self.timeout.is_zero() || self.scopes.is_none() || self.is_released(epoch) {

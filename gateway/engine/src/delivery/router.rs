@@ -14,8 +14,8 @@ use super::{AcceptedBatch, Intake};
 use crate::{
     batch::{Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal, Signal},
     cluster::{
-        ClusterNode, HandlerGuard, KeyTenure, OwnershipLease, OwnershipSnapshot, PeerAck,
-        PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
+        ClusterNode, HandlerGuard, KeyTenure, NO_HANDLER, OwnershipLease, OwnershipSnapshot,
+        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::TenantGuard,
@@ -23,6 +23,10 @@ use crate::{
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
+
+/// Peers recognise these refusals by their text.
+const RING_CHANGED: &str = "the ring has changed since the request was routed";
+const OTHER_CONFIGURATION: &str = "the cluster nodes run different configurations";
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
@@ -256,7 +260,8 @@ impl ShardRouter {
         AcceptedBatch::combine(join_all(commits).await)
     }
 
-    /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
+    /// Forwards a shard to its owner or, if that is unreachable or the ring is changing, to its owners
+    /// in the next ring.
     async fn forward(
         &self,
         owner: &str,
@@ -270,8 +275,15 @@ impl ShardRouter {
             Ok(accepted) => return Ok(accepted),
             Err(failure) => failure,
         };
-        let PeerError::Unreachable(reason) = &failure else {
-            return self.handle_failure(owner, shard, failure).await;
+        let is_outdated = |refusal: &Refusal| {
+            refusal.message.contains(RING_CHANGED)
+                || refusal.message.contains(NO_HANDLER) && owners.has_changed().unwrap_or_default()
+        };
+
+        let reason: &str = match &failure {
+            PeerError::Unreachable(reason) => reason,
+            PeerError::Refused(refusal) if is_outdated(refusal) => &refusal.message,
+            PeerError::Refused(_) => return self.handle_failure(owner, shard, failure).await,
         };
 
         drop(lease);
@@ -290,7 +302,7 @@ impl ShardRouter {
             if successor == me {
                 return self.store(shard).await;
             }
-            if successor == owner {
+            if successor == owner && matches!(failure, PeerError::Unreachable(_)) {
                 return self.handle_failure(owner, shard, failure.clone()).await;
             }
             match self.send(successor, &shard, Some(fingerprint)).await {
@@ -304,15 +316,13 @@ impl ShardRouter {
     /// Stores a shard that `owner` did not accept on this node, or refuses the client.
     ///
     /// Storing it keeps one full disk from blocking every request. Ordered data is stored only if
-    /// the owner refuses it and runs another configuration, in which the component may be missing or
-    /// not clustered.
+    /// the owner runs another configuration, in which the component is missing or not clustered.
     async fn handle_failure(
         &self,
         owner: &str,
         shard: Batch,
         failure: PeerError,
     ) -> Result<AcceptedBatch, Refusal> {
-        let has_responded = matches!(failure, PeerError::Refused(_));
         let refusal = match failure {
             PeerError::Refused(refusal) => refusal,
             PeerError::Unreachable(reason) => {
@@ -322,8 +332,10 @@ impl ShardRouter {
         };
 
         let items = shard.items();
+        let lacks_component =
+            refusal.message.contains(NO_HANDLER) || refusal.message.contains(OTHER_CONFIGURATION);
         let may_fail_over = !self.format.is_ordered(shard.signal())
-            || (has_responded && self.cluster.runs_other_configuration(owner));
+            || (lacks_component && self.cluster.runs_other_configuration(owner));
         if refusal.is_retryable() && may_fail_over {
             let accepted = self.store(shard).await?;
             self.failovers.inc_by(items);
@@ -369,14 +381,14 @@ impl ShardRouter {
     ) -> Result<PeerAck, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
-            let message = format!(
-                "this node does not accept {signal}; the cluster nodes run different configurations"
-            );
+            let message = format!("this node does not accept {signal}; {OTHER_CONFIGURATION}");
             return Err(Refusal::unavailable("no_consumer", message));
         }
 
-        if let Some(ring) = request.ring {
-            self.cluster.wait_for_handover_to(ring).await;
+        if let Some(ring) = request.ring
+            && !self.cluster.wait_for_handover_to(ring).await
+        {
+            return Err(Refusal::unavailable("peer", RING_CHANGED));
         }
 
         // The peer has validated the request, so a failure here is not the client's fault.

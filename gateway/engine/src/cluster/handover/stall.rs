@@ -23,6 +23,7 @@ pub(in crate::cluster) struct StallDetector {
     count: u64,
     /// The count that the others have yet to repeat, or 0.
     awaited: u64,
+    is_stalled: bool,
     open_until: watch::Sender<Instant>,
 }
 
@@ -38,6 +39,7 @@ impl StallDetector {
             round_began,
             count: 0,
             awaited: 0,
+            is_stalled: false,
             open_until,
         };
         (detector, StallGate(gate))
@@ -50,12 +52,18 @@ impl StallDetector {
         let counts = peers.iter().map(|peer| peer.stalls);
         self.count = counts.fold(self.count, u64::max);
         if has_stalled {
-            self.count = self.count.saturating_add(1);
-            self.awaited = self.count;
-        } else if self.awaited == 0 {
-            self.open();
+            self.is_stalled = true;
+            self.require_current_reports();
+        } else if !self.is_stalled {
+            self.open_until.send_replace(self.round_began + STALL_MIN);
         }
         has_stalled
+    }
+
+    /// Ignores the members' reports until they have seen this node's next one.
+    pub(super) fn require_current_reports(&mut self) {
+        self.count = self.count.saturating_add(1);
+        self.awaited = self.count;
     }
 
     /// The count for this node's report.
@@ -71,6 +79,7 @@ impl StallDetector {
     /// Lets metrics pass until the next stall.
     pub(super) fn open(&mut self) {
         self.awaited = 0;
+        self.is_stalled = false;
         self.open_until.send_replace(self.round_began + STALL_MIN);
     }
 }

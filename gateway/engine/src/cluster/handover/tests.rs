@@ -67,3 +67,51 @@ async fn starting_node_does_not_wait_for_a_version_without_handovers() {
     let waited = first_handover_duration(State::Active).await;
     assert_eq!(waited, Duration::ZERO);
 }
+
+#[tokio::test(start_paused = true)]
+async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
+    let transport = ChannelTransport::default();
+    let (cluster, peer) = tokio::join!(join("a", 1, &transport), join("b", 2, &transport));
+    let snapshot = |members: &str| {
+        let ring = Ring::new(members.chars().map(String::from));
+        Arc::new(OwnershipSnapshot::member("a".to_owned(), ring, true))
+    };
+    let both = snapshot("ab").fingerprint();
+    peer.set_handover(&format!("{both:x} - epoch=1 next=1"))
+        .await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let owners = watch::Sender::new(snapshot("ab"));
+    let schedule = watch::Sender::default();
+    let handovers = Handovers {
+        cluster,
+        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
+        storage: directory.path().to_owned(),
+        clock: Arc::new(std::time::SystemTime::now),
+        order_timeout: Duration::from_secs(120),
+        owners: owners.subscribe(),
+        schedule: schedule.clone(),
+        stopped: CancellationToken::new(),
+        is_handing_off: watch::channel(false).1,
+    };
+    tokio::spawn(handovers.restore(StallDetector::with_gate().0).await);
+    sleep(AGREEMENT_TIMEOUT).await;
+    assert_eq!(schedule.borrow().ring, Some(both));
+
+    for members in ["b", "ab"] {
+        owners.send_replace(snapshot(members));
+        sleep(GOSSIP_INTERVAL).await;
+    }
+    let current = owners.borrow().clone();
+    assert!(!current.is_agreed(), "the peer's report is outdated");
+    assert_eq!(schedule.borrow().ring, None);
+
+    peer.set_handover(&format!("{both:x} - stalls=1 epoch=2 next=3"))
+        .await;
+    current.agreed().await;
+    let schedule = schedule.borrow();
+    assert_eq!(
+        schedule.tenure.owned_since(ring::RingKey::of(b"key")),
+        schedule.epoch
+    );
+}

@@ -15,7 +15,7 @@ use super::{
     retry::{RetryState, RetryableFailure},
     task::{OutgoingRequest, RequestTask, TaskKind, TaskResult},
 };
-use crate::delivery::{bisect::queue::BisectionQueue, permits::RequestPermit};
+use crate::delivery::{bisect::queue::BisectionQueue, order::RecordOrder, permits::RequestPermit};
 
 /// How long requests in flight may take to finish when the consumer stops. The next consumer
 /// redelivers those that do not.
@@ -47,6 +47,9 @@ pub(super) struct RequestDispatcher<'a> {
     /// The requests on the main path, and their uncompressed size.
     in_flight: FuturesUnordered<RequestTask>,
     in_flight_bytes: u64,
+    /// Their ownership epoch. Concurrent requests park their series in any order, and peers rely on
+    /// the first record of a parked queue having its lowest epoch.
+    in_flight_epoch: u64,
     bisections: BisectionQueue,
     order: InFlightOrder,
     /// The next request, while it waits for its turn.
@@ -76,6 +79,7 @@ impl<'a> RequestDispatcher<'a> {
             consumer,
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
+            in_flight_epoch: 0,
             bisections: BisectionQueue::new(),
             order: InFlightOrder::default(),
             ready: None,
@@ -171,9 +175,14 @@ impl<'a> RequestDispatcher<'a> {
         self.is_blocked = false;
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
-            if is_serial
-                || !self.in_flight.is_empty() && bytes > sender.in_flight_bytes_max().min(bytes_max)
-            {
+            let must_be_alone = bytes > sender.in_flight_bytes_max().min(bytes_max)
+                || self
+                    .consumer
+                    .order
+                    .as_ref()
+                    .is_some_and(RecordOrder::has_epochs)
+                    && outgoing.request.first().stamp.epoch != self.in_flight_epoch;
+            if is_serial || must_be_alone && !self.in_flight.is_empty() {
                 return false;
             }
 
@@ -190,6 +199,7 @@ impl<'a> RequestDispatcher<'a> {
             return;
         };
         self.last_start = Instant::now();
+        self.in_flight_epoch = outgoing.request.first().stamp.epoch;
         outgoing.enter(&mut self.order);
         if outgoing.progress.is_bisecting() {
             self.bisections.push(outgoing);

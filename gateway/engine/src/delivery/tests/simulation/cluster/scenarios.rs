@@ -104,3 +104,18 @@ fn backend_that_accepts_out_of_order_samples_is_not_kept_waiting() {
         assert!(simulation.longest_lag(|_| true) <= LAG_MAX)
     });
 }
+
+/// The second node crashes while the first rejoins, so some nodes skip a ring that others use.
+#[test]
+fn order_survives_a_crash_during_a_handover() {
+    for second_crash in (8000..9400).step_by(200) {
+        let faults = vec![
+            (0, Fault::Crash, 5000..5500),
+            (1, Fault::Crash, second_crash..second_crash + 500),
+        ];
+        simulate(
+            with_outage(faults, 0..20_000),
+            ClusterSimulation::assert_all_stored,
+        );
+    }
+}
