@@ -34,7 +34,7 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
-SUITES := aggregation azure-gcp bench-aggregation \
+SUITES := aggregation azure-gcp bench-aggregation bench-collector \
   bench-pipelines chart chart-install clients collector compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
@@ -235,6 +235,14 @@ bench: build
 .PHONY: bench-pipelines
 bench-pipelines: build
 	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest pipelines --gateway $(CORTEN) $(ARGS)
+
+.PHONY: bench-collector
+BENCH_TOOLS = $(abspath $(CARGO_TARGET_DIR))/tools/bench-collector
+bench-collector: build
+	python3 -m venv $(BENCH_TOOLS)
+	$(BENCH_TOOLS)/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	CGO_ENABLED=0 go build -C gateway/tests/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(BENCH_TOOLS)/otelcol .
+	$(BENCH_TOOLS)/bin/python -B loadtest/collector/compare.py $(CORTEN) $(BENCH_TOOLS)/otelcol $(ARGS)
 
 .PHONY: memory
 memory: tools
