@@ -127,7 +127,7 @@ impl Codec {
         }
     }
 
-    /// Compresses at the default level, which favours speed over size.
+    /// Compresses at the default level.
     pub fn compress(self, plain: &[u8]) -> Bytes {
         compress::compress(self, plain, None)
     }
@@ -514,7 +514,7 @@ mod tests {
         std::io::Write::write_all(&mut zlib, &plain).unwrap();
         let ours = Codec::Gzip.compress(&plain).len();
         let zlib = zlib.finish().unwrap().len();
-        assert!(ours * 100 <= zlib * 115, "{ours} and {zlib} bytes");
+        assert!(ours * 100 <= zlib * 110, "{ours} and {zlib} bytes");
     }
 
     #[test]

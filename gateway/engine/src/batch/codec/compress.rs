@@ -4,14 +4,17 @@
 use std::{cell::RefCell, io::Write};
 
 use bytes::Bytes;
+use gzip::GzipEncoder;
 use libdeflater::{CompressionLvl, Compressor};
 use zstd::zstd_safe::{self, CCtx, CParameter};
 
 use super::Codec;
 
-/// At this level, libdeflate's output is 8% larger than zlib's at its default level, in 40% of the
-/// time. The fastest level of zlib-ng is 30% larger.
-const DEFLATE_LEVEL: i32 = 1;
+/// The cheapest level at public cloud prices for CPU and traffic.
+const DEFLATE_LEVEL: i32 = 6;
+
+/// A smaller body has few matches to choose from, so the fastest level is as good as any.
+const SMALL_BODY_BYTES: usize = 1 << 10;
 
 /// Level 3 makes log text 4% smaller, at 90% of the speed.
 const ZSTD_LEVEL: i32 = 1;
@@ -25,6 +28,7 @@ const SCRATCH_BYTES_MAX: usize = 1 << 20;
 thread_local! {
     static SNAPPY: RefCell<(snap::raw::Encoder, Vec<u8>)> =
         RefCell::new((snap::raw::Encoder::new(), Vec::new()));
+    static GZIP: RefCell<GzipEncoder> = RefCell::default();
     static DEFLATE: RefCell<Option<Deflater>> = const { RefCell::new(None) };
     static ZSTD: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
 }
@@ -38,6 +42,7 @@ struct Deflater {
 pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes {
     match codec {
         Codec::Identity => Bytes::copy_from_slice(plain),
+        Codec::Gzip if level.is_none() => compress_gzip(plain),
         Codec::Gzip | Codec::Deflate => {
             compress_deflate(codec, plain, level.unwrap_or(DEFLATE_LEVEL))
         }
@@ -114,6 +119,16 @@ pub(super) fn join_snappy<'b>(blocks: impl Iterator<Item = &'b Bytes> + Clone) -
         joined.extend_from_slice(&block[header + 1..]);
     }
     Some(joined.into())
+}
+
+fn compress_gzip(plain: &[u8]) -> Bytes {
+    if plain.len() < SMALL_BODY_BYTES {
+        return compress_deflate(Codec::Gzip, plain, 1);
+    }
+
+    let mut compressed = GZIP.with_borrow_mut(|encoder| encoder.compress(plain));
+    compressed.shrink_to_fit();
+    compressed.into()
 }
 
 fn compress_deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {
