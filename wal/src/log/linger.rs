@@ -13,12 +13,21 @@ use tokio::time::Instant;
 /// A group of this size does not wait, because writing it costs more than the fsync.
 const ENOUGH_BYTES: usize = 1 << 20;
 
+/// One in this many groups waits for more callers than the previous one had. Callers that are
+/// slower than the disk would otherwise never meet in one group.
+const PROBE_INTERVAL: u64 = 8;
+
+/// A larger group gains too little from more callers.
+const PROBE_CALLERS: usize = 8;
+
 /// Counts submitted commits.
 #[derive(Default)]
 pub(crate) struct CommitCounter {
     count: AtomicU64,
     /// The count at which to wake the writer.
     awaited: AtomicU64,
+    /// The number of groups that had several callers.
+    shared_groups: AtomicU64,
     lock: Mutex<()>,
     reached: Condvar,
 }
@@ -43,7 +52,17 @@ impl CommitCounter {
     /// Expects `callers` to commit again. A single caller is not awaited, because it may be the
     /// only one.
     pub(crate) fn expect(&self, callers: usize, max_wait: Duration) -> Option<LingerDeadline> {
-        (callers > 1).then(|| LingerDeadline {
+        if callers <= 1 {
+            return None;
+        }
+
+        let groups = self.shared_groups.fetch_add(1, Ordering::Relaxed) + 1;
+        let callers = if groups.is_multiple_of(PROBE_INTERVAL) {
+            callers.max(PROBE_CALLERS)
+        } else {
+            callers
+        };
+        Some(LingerDeadline {
             count: self.count.load(Ordering::SeqCst) + callers as u64,
             until: Instant::now() + max_wait,
         })
@@ -76,13 +95,20 @@ mod tests {
     fn the_last_caller_ends_the_wait() {
         let arrivals = CommitCounter::default();
         for round in 1..=500 {
-            let linger = arrivals.expect(3, VERY_LONG).unwrap();
+            let linger = arrivals.expect(8, VERY_LONG).unwrap();
             std::thread::scope(|scope| {
-                scope.spawn(|| (0..3).for_each(|_| arrivals.add()));
+                scope.spawn(|| (0..8).for_each(|_| arrivals.add()));
                 arrivals.wait(&linger, 0);
-                assert_eq!(arrivals.count.load(Ordering::SeqCst), 3 * round);
+                assert_eq!(arrivals.count.load(Ordering::SeqCst), 8 * round);
             });
         }
+    }
+
+    #[test]
+    fn small_groups_sometimes_wait_for_new_callers() {
+        let arrivals = CommitCounter::default();
+        let expected = [2; 9].map(|callers| arrivals.expect(callers, VERY_LONG).unwrap().count);
+        assert_eq!(expected, [2, 2, 2, 2, 2, 2, 2, 8, 2]);
     }
 
     #[test]
