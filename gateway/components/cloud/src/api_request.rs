@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn delay(status: u16, after: &str, body: &'static str, retries: u32) -> Option<u64> {
+    fn delay_seconds(status: u16, after: &str, body: &'static str, retries: u32) -> Option<u64> {
         let response = Response::builder()
             .status(status)
             .header("retry-after", after);
@@ -163,26 +163,37 @@ mod tests {
 
     #[test]
     fn only_throttling_and_server_errors_are_retried() {
-        assert_eq!(delay(429, "7", "", 0), Some(7));
-        assert_eq!(delay(503, "soon", "", 0), Some(0));
-        assert_eq!(delay(400, "7", "ThrottlingException", 0), Some(7));
-        assert_eq!(delay(403, "7", "rateLimitExceeded", 0), Some(7));
-        assert_eq!(delay(403, "7", "UnauthorizedOperation", 0), None);
-        assert_eq!(delay(503, "7", "", RETRIES_MAX), None);
-        assert_eq!(delay(429, "600", "", 0), None);
-        assert_eq!(delay(429, "Fri, 31 Dec 9999 00:00:00 GMT", "", 0), None);
+        assert_eq!(delay_seconds(429, "7", "", 0), Some(7));
+        assert_eq!(delay_seconds(503, "soon", "", 0), Some(0));
+        assert_eq!(delay_seconds(400, "7", "ThrottlingException", 0), Some(7));
+        assert_eq!(delay_seconds(403, "7", "rateLimitExceeded", 0), Some(7));
+        assert_eq!(delay_seconds(403, "7", "UnauthorizedOperation", 0), None);
+        assert_eq!(delay_seconds(503, "7", "", RETRIES_MAX), None);
+        assert_eq!(delay_seconds(429, "600", "", 0), None);
+        assert_eq!(
+            delay_seconds(429, "Fri, 31 Dec 9999 00:00:00 GMT", "", 0),
+            None
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn retry_that_would_time_out_is_skipped() {
-        let delays = async { [delay(429, "9", "", 0), delay(429, "11", "", 0)] };
+        let delays = async {
+            [
+                delay_seconds(429, "9", "", 0),
+                delay_seconds(429, "11", "", 0),
+            ]
+        };
         assert_eq!(
             with_timeout(Duration::from_secs(10), delays).await.unwrap(),
             [Some(9), None]
         );
     }
 
-    async fn fetch(budget: &MemoryBudget, body: String) -> Result<Response<Bytes>, RequestError> {
+    async fn fetch_body(
+        budget: &MemoryBudget,
+        body: String,
+    ) -> Result<Response<Bytes>, RequestError> {
         let url = format!("http://{}/", mock_server(vec![(200, body)]).await);
         let client = HttpClient::new(&HttpClientArguments::default()).unwrap();
         let request = Request::get(url).body(Bytes::new()).unwrap();
@@ -195,11 +206,14 @@ mod tests {
     #[tokio::test]
     async fn response_and_its_parsed_form_are_charged_until_dropped() {
         let budget = MemoryBudget::new(1000);
-        let body = fetch(&budget, "1".repeat(100)).await.unwrap().into_body();
+        let body = fetch_body(&budget, "1".repeat(100))
+            .await
+            .unwrap()
+            .into_body();
         assert_eq!(budget.used(), 200);
         drop(body);
         for large in ["1".repeat(1001), "[1,".repeat(20), "<a/>".repeat(20)] {
-            let outcome = fetch(&budget, large).await;
+            let outcome = fetch_body(&budget, large).await;
             assert!(matches!(outcome, Err(RequestError::Memory { .. })));
         }
         assert_eq!(budget.used(), 0);

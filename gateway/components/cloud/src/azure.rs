@@ -165,7 +165,7 @@ impl AzureTokenSource {
             Some(_) => &self.client,
             None => &self.near,
         };
-        let token = fetch(client, token_request).await;
+        let token = fetch_token(client, token_request).await;
         token.map_err(|error| AzureError::Token(Box::new(error)))
     }
 
@@ -220,12 +220,13 @@ impl AzureTokenSource {
     fn of_client(&self, tenant: &str, client: &str, proof: &str) -> TokenRequest {
         let authority = (self.variable)("AZURE_AUTHORITY_HOST");
         let authority = authority.as_deref().unwrap_or(self.authority);
-        let (client, scopes) = (encode(client), encode(&self.scopes.join(" ")));
+        let client = percent_encode_text(client);
+        let scopes = percent_encode_text(&self.scopes.join(" "));
         TokenRequest {
             url: format!(
                 "{}/{}/oauth2/v2.0/token",
                 authority.trim_end_matches('/'),
-                encode(tenant)
+                percent_encode_text(tenant)
             ),
             form: Some(format!(
                 "grant_type=client_credentials&client_id={client}&scope={scopes}&{proof}"
@@ -237,10 +238,10 @@ impl AzureTokenSource {
     fn of_machine(&self, client: &str) -> TokenRequest {
         // Managed identity endpoints take a resource, which is the scope without `/.default`.
         let scope = self.scopes.first().map(String::as_str).unwrap_or_default();
-        let resource = encode(scope.strip_suffix("/.default").unwrap_or(scope));
+        let resource = percent_encode_text(scope.strip_suffix("/.default").unwrap_or(scope));
         let identity = match client {
             "" => String::new(),
-            client => format!("&client_id={}", encode(client)),
+            client => format!("&client_id={}", percent_encode_text(client)),
         };
         let variable = &self.variable;
         match (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER")) {
@@ -258,13 +259,13 @@ impl AzureTokenSource {
     }
 }
 
-fn encode(text: &str) -> String {
+fn percent_encode_text(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 /// Returns the form field for a client secret.
 fn of_secret(secret: &str) -> String {
-    format!("client_secret={}", encode(secret))
+    format!("client_secret={}", percent_encode_text(secret))
 }
 
 /// Returns the form fields for a federated token. The file is read every time because it rotates.
@@ -274,14 +275,14 @@ fn of_file(file: &str) -> Result<String, AzureError> {
         path: file.to_owned(),
         source,
     })?;
-    let kind = encode("urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
-    let token = encode(token.trim());
+    let kind = percent_encode_text("urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
+    let token = percent_encode_text(token.trim());
     Ok(format!(
         "client_assertion_type={kind}&client_assertion={token}"
     ))
 }
 
-async fn fetch(
+async fn fetch_token(
     client: &PooledClient,
     token_request: TokenRequest,
 ) -> Result<AzureToken, AzureError> {
@@ -289,7 +290,8 @@ async fn fetch(
         .url
         .parse()
         .map_err(|_| AzureError::InvalidUrl(token_request.url.clone()))?;
-    let place = url.authority().map(ToString::to_string).unwrap_or_default();
+
+    let authority = url.authority().map(ToString::to_string).unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Some((name, value)) = token_request.header {
         let mut value = HeaderValue::from_str(&value).map_err(|_| AzureError::IdentityHeader)?;
@@ -307,22 +309,22 @@ async fn fetch(
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
-    token(&place, &client.send(request, TIMEOUT).await?)
+    parse_token(&authority, &client.send(request, TIMEOUT).await?)
 }
 
-fn token(place: &str, answer: &BackendResponse) -> Result<AzureToken, AzureError> {
-    let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    match said["access_token"].as_str() {
-        Some(token) if answer.status.is_success() => Ok(AzureToken {
+fn parse_token(authority: &str, response: &BackendResponse) -> Result<AzureToken, AzureError> {
+    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    match body["access_token"].as_str() {
+        Some(token) if response.status.is_success() => Ok(AzureToken {
             text: token.to_owned(),
-            until: until(&said),
+            until: expiry_time(&body),
         }),
         _ => {
-            let why = said["error_description"].as_str().unwrap_or_default();
+            let why = body["error_description"].as_str().unwrap_or_default();
             let why = why.lines().next().unwrap_or_default();
             Err(AzureError::Rejected {
-                server: place.to_owned(),
-                status: answer.status,
+                server: authority.to_owned(),
+                status: response.status,
                 reason: why.to_owned(),
             })
         }
@@ -331,10 +333,10 @@ fn token(place: &str, answer: &BackendResponse) -> Result<AzureToken, AzureError
 
 /// Returns a token's expiry. Responses have either a timestamp or a lifetime, as a number or a
 /// string.
-fn until(said: &Value) -> SystemTime {
+fn expiry_time(body: &Value) -> SystemTime {
     let seconds = |name: &str| {
-        let number = said[name].as_str().and_then(|text| text.parse().ok());
-        let number = number.or_else(|| said[name].as_u64());
+        let number = body[name].as_str().and_then(|text| text.parse().ok());
+        let number = number.or_else(|| body[name].as_u64());
         number.map(Duration::from_secs)
     };
     match (seconds("expires_in"), seconds("expires_on")) {
@@ -348,34 +350,38 @@ fn until(said: &Value) -> SystemTime {
 mod tests {
     use super::*;
 
-    fn asked_as(
+    fn request_for(
         identity: AzureIdentity,
         variables: &'static [(&str, &str)],
     ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
-        let mut bank = AzureTokenSource::new(identity, AUTHORITY, &scopes)
+        let mut source = AzureTokenSource::new(identity, AUTHORITY, &scopes)
             .map_err(|error| error.to_string())?;
-        bank.variable = Box::new(move |name| {
+        source.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         });
-        bank.token_request().map_err(|error| error.to_string())
+        source.token_request().map_err(|error| error.to_string())
     }
 
-    fn asked(variables: &'static [(&str, &str)]) -> Result<TokenRequest, String> {
+    fn request_from_environment(
+        variables: &'static [(&str, &str)],
+    ) -> Result<TokenRequest, String> {
         let tenant = String::new();
-        asked_as(AzureIdentity::Environment { tenant }, variables)
+        request_for(AzureIdentity::Environment { tenant }, variables)
     }
 
     #[test]
     fn request_uses_configured_identity() {
-        let (tenant, client) = ("us".to_owned(), "me".to_owned());
+        let tenant = "us".to_owned();
+        let client = "me".to_owned();
         let application = AzureIdentity::Application {
             tenant: tenant.clone(),
             client: client.clone(),
             secret: "s3cret".into(),
         };
-        let token_request = asked_as(application, &[("AZURE_CLIENT_SECRET", "another")]).unwrap();
+        let token_request =
+            request_for(application, &[("AZURE_CLIENT_SECRET", "another")]).unwrap();
         assert_eq!(
             token_request.url,
             format!("{AUTHORITY}/us/oauth2/v2.0/token")
@@ -386,6 +392,7 @@ mod tests {
                 .unwrap()
                 .ends_with("&client_secret=s3cret")
         );
+
         let machine = AzureIdentity::Machine {
             client: client.clone(),
         };
@@ -393,7 +400,7 @@ mod tests {
             ("IDENTITY_ENDPOINT", "http://near"),
             ("IDENTITY_HEADER", "h"),
         ];
-        let token_request = asked_as(machine, variables).unwrap();
+        let token_request = request_for(machine, variables).unwrap();
         assert!(
             token_request.url.starts_with("http://near?"),
             "{token_request:?}"
@@ -402,6 +409,7 @@ mod tests {
             token_request.url.ends_with("&client_id=me"),
             "{token_request:?}"
         );
+
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "t0ken\n").unwrap();
         let pod = AzureIdentity::Pod {
@@ -409,7 +417,7 @@ mod tests {
             client,
             file: file.path().to_string_lossy().into_owned(),
         };
-        let token_request = asked_as(pod, &[]).unwrap();
+        let token_request = request_for(pod, &[]).unwrap();
         assert!(
             token_request
                 .form
@@ -420,7 +428,7 @@ mod tests {
 
     #[test]
     fn request_uses_identity_from_environment() {
-        let secret = asked(&[
+        let secret = request_from_environment(&[
             ("AZURE_CLIENT_ID", "me"),
             ("AZURE_TENANT_ID", "us"),
             ("AZURE_CLIENT_SECRET", "a b"),
@@ -435,12 +443,12 @@ mod tests {
                  scope=https%3A%2F%2Fhub%2Eexample%2F%2Edefault&client_secret=a%20b"
             )
         );
-        let machine = asked(&[("AZURE_CLIENT_ID", "me")]).unwrap();
+        let machine = request_from_environment(&[("AZURE_CLIENT_ID", "me")]).unwrap();
         let url = format!(
             "{IMDS_URL}?api-version=2018-02-01&resource=https%3A%2F%2Fhub%2Eexample&client_id=me"
         );
         assert_eq!((machine.url, machine.form), (url, None));
-        let missing = asked(&[
+        let missing = request_from_environment(&[
             ("AZURE_CLIENT_ID", "me"),
             ("AZURE_TENANT_ID", "us"),
             ("AZURE_FEDERATED_TOKEN_FILE", "/nonexistent/token"),
@@ -450,28 +458,28 @@ mod tests {
 
     #[test]
     fn parses_token_and_error_responses() {
-        let answer = |status: u16, body: &'static str| BackendResponse {
+        let response = |status: u16, body: &'static str| BackendResponse {
             status: status.try_into().unwrap(),
             headers: HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),
         };
-        let good = answer(200, r#"{"access_token": "t", "expires_on": "60"}"#);
+        let good = response(200, r#"{"access_token": "t", "expires_on": "60"}"#);
         let expected = AzureToken {
             text: "t".to_owned(),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(60),
         };
-        assert_eq!(token("a", &good).unwrap(), expected);
-        let good = answer(200, r#"{"access_token": "t", "expires_in": 3599}"#);
-        let left = token("a", &good)
+        assert_eq!(parse_token("a", &good).unwrap(), expected);
+        let good = response(200, r#"{"access_token": "t", "expires_in": 3599}"#);
+        let left = parse_token("a", &good)
             .unwrap()
             .until
             .duration_since(SystemTime::now());
         assert!(left.unwrap() > Duration::from_secs(3000));
-        let bad = answer(
+        let bad = response(
             401,
             r#"{"error_description": "AADSTS7000215: wrong\r\nTrace"}"#,
         );
-        let why = token("a", &bad).unwrap_err().to_string();
+        let why = parse_token("a", &bad).unwrap_err().to_string();
         assert_eq!(why, "a returned 401 Unauthorized: AADSTS7000215: wrong");
     }
 }

@@ -130,7 +130,8 @@ impl CloudApiClient {
         let body = body.map(|body| Bytes::from(body.to_string()));
         let response = self.send(url, body, timeout).await?;
         let url = url.split('?').next().unwrap_or(url).to_owned();
-        let (status, body) = (response.status(), response.body());
+        let status = response.status();
+        let body = response.body();
         if !status.is_success() {
             let message = error_message(body);
             return Err(CloudApiError::Rejected {
@@ -155,7 +156,8 @@ impl CloudApiClient {
         mut handle: impl FnMut(&Value),
     ) -> Result<(), CloudApiError> {
         let url = with_query(url, parameters);
-        let (mut tokens, mut token) = (PageTokens::default(), String::new());
+        let mut tokens = PageTokens::default();
+        let mut token = String::new();
         loop {
             let url = with_query(&url, &[("prettyPrint", "false"), ("pageToken", &token)]);
             let page: Value = self.call(&url, None, timeout).await?;

@@ -69,7 +69,9 @@ impl DefaultCredentials {
     /// The project to bill for quota, if the credentials specify one.
     pub fn quota_project(&self) -> Option<String> {
         match self {
-            Self::File(file) => text(file, "quota_project_id").ok().map(str::to_owned),
+            Self::File(file) => required_text(file, "quota_project_id")
+                .ok()
+                .map(str::to_owned),
             Self::Machine => None,
         }
     }
@@ -132,7 +134,7 @@ impl TokenSource {
         let Some(path) = self.file.as_ref().or(usual) else {
             return Ok(DefaultCredentials::Machine);
         };
-        let content = read(path).await?;
+        let content = read_file(path).await?;
         let file = serde_json::from_str(&content);
         let file = file.map_err(|source| GoogleError::InvalidFile {
             path: path.clone(),
@@ -151,7 +153,7 @@ impl TokenSource {
         credentials: &DefaultCredentials,
     ) -> Result<String, GoogleError> {
         match credentials {
-            DefaultCredentials::File(file) => text(file, "project_id")
+            DefaultCredentials::File(file) => required_text(file, "project_id")
                 .map(str::to_owned)
                 .map_err(|_| GoogleError::NoProject),
             DefaultCredentials::Machine => self.metadata("project/project-id").await,
@@ -169,12 +171,12 @@ impl TokenSource {
         wanted: &TokenKind,
     ) -> Result<GoogleToken, GoogleError> {
         let file = match credentials {
-            DefaultCredentials::Machine => return self.of_machine(wanted).await,
+            DefaultCredentials::Machine => return self.fetch_from_metadata(wanted).await,
             DefaultCredentials::File(file) => file,
         };
-        match (text(file, "type")?, wanted) {
+        match (required_text(file, "type")?, wanted) {
             ("impersonated_service_account", TokenKind::Access(scopes)) => {
-                let url = text(file, "service_account_impersonation_url")?;
+                let url = required_text(file, "service_account_impersonation_url")?;
                 let source_scope = TokenKind::Access(vec![CLOUD_PLATFORM_SCOPE.to_owned()]);
                 let source = self
                     .of_file(&file["source_credentials"], &source_scope)
@@ -187,14 +189,14 @@ impl TokenSource {
     }
 
     async fn of_file(&self, file: &Json, wanted: &TokenKind) -> Result<GoogleToken, GoogleError> {
-        match (text(file, "type")?, wanted) {
+        match (required_text(file, "type")?, wanted) {
             ("service_account", _) => self.of_account(file, wanted).await,
             ("authorized_user", TokenKind::Access(_)) => {
                 let form = [
                     ("grant_type", "refresh_token"),
-                    ("client_id", text(file, "client_id")?),
-                    ("client_secret", text(file, "client_secret")?),
-                    ("refresh_token", text(file, "refresh_token")?),
+                    ("client_id", required_text(file, "client_id")?),
+                    ("client_secret", required_text(file, "client_secret")?),
+                    ("refresh_token", required_text(file, "refresh_token")?),
                 ];
                 GoogleToken::access(&self.exchange(file, "token_uri", &form).await?)
             }
@@ -210,11 +212,11 @@ impl TokenSource {
         file: &Json,
         wanted: &TokenKind,
     ) -> Result<GoogleToken, GoogleError> {
-        let audience = text(file, "token_uri").unwrap_or(TOKENS);
+        let audience = required_text(file, "token_uri").unwrap_or(TOKENS);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         let mut claims = json!({
-            "iss": text(file, "client_email")?,
+            "iss": required_text(file, "client_email")?,
             "aud": audience,
             "iat": now,
             "exp": now + LIFETIME.as_secs(),
@@ -223,7 +225,7 @@ impl TokenSource {
             TokenKind::Access(scopes) => claims["scope"] = scopes.join(" ").into(),
             TokenKind::Id(audience) => claims["target_audience"] = audience.as_str().into(),
         }
-        let assertion = sign(file, &claims)?;
+        let assertion = sign_jwt(file, &claims)?;
         let form = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
             ("assertion", &*assertion),
@@ -231,7 +233,7 @@ impl TokenSource {
         let response = self.exchange(file, "token_uri", &form).await?;
         match wanted {
             TokenKind::Access(_) => GoogleToken::access(&response),
-            TokenKind::Id(_) => GoogleToken::of_id(text(&response, "id_token")?),
+            TokenKind::Id(_) => GoogleToken::of_id(required_text(&response, "id_token")?),
         }
     }
 
@@ -239,13 +241,13 @@ impl TokenSource {
     async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<GoogleToken, GoogleError> {
         let subject = self.subject(&file["credential_source"]).await?;
         let scopes_text = scopes.join(" ");
-        let account = text(file, "service_account_impersonation_url").ok();
+        let account = required_text(file, "service_account_impersonation_url").ok();
         let form = [
             (
                 "grant_type",
                 "urn:ietf:params:oauth:grant-type:token-exchange",
             ),
-            ("audience", text(file, "audience")?),
+            ("audience", required_text(file, "audience")?),
             (
                 "scope",
                 match account {
@@ -257,7 +259,10 @@ impl TokenSource {
                 "requested_token_type",
                 "urn:ietf:params:oauth:token-type:access_token",
             ),
-            ("subject_token_type", text(file, "subject_token_type")?),
+            (
+                "subject_token_type",
+                required_text(file, "subject_token_type")?,
+            ),
             ("subject_token", subject.expose()),
         ];
         let token = GoogleToken::access(&self.exchange(file, "token_url", &form).await?)?;
@@ -275,7 +280,7 @@ impl TokenSource {
         scopes: &[String],
         delegates: Option<&Json>,
     ) -> Result<GoogleToken, GoogleError> {
-        let mut headers = bearer(&token.text)?;
+        let mut headers = bearer_headers(&token.text)?;
         headers.insert(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
@@ -286,11 +291,11 @@ impl TokenSource {
             body["delegates"] = delegates.clone();
         }
         let body = body.to_string();
-        let answer = send_request(&self.client, Method::POST, account, headers, body).await?;
-        let answer = parse(account, &answer)?;
-        let until = text(&answer, "expireTime")?.parse::<jiff::Timestamp>();
+        let response = send_request(&self.client, Method::POST, account, headers, body).await?;
+        let response = parse_json(account, &response)?;
+        let until = required_text(&response, "expireTime")?.parse::<jiff::Timestamp>();
         Ok(GoogleToken {
-            text: Secret::new(text(&answer, "accessToken")?),
+            text: Secret::new(required_text(&response, "accessToken")?),
             until: until.map_err(GoogleError::InvalidExpiry)?.into(),
         })
     }
@@ -303,8 +308,8 @@ impl TokenSource {
                 return Err(GoogleError::UnsupportedSource(kind));
             }
         }
-        let content = match (text(source, "file"), text(source, "url")) {
-            (Ok(path), _) => read(Path::new(path)).await?,
+        let content = match (required_text(source, "file"), required_text(source, "url")) {
+            (Ok(path), _) => read_file(Path::new(path)).await?,
             (_, Ok(url)) => {
                 let mut headers = HeaderMap::new();
                 for (name, value) in source["headers"].as_object().into_iter().flatten() {
@@ -318,23 +323,23 @@ impl TokenSource {
             }
             _ => return Err(GoogleError::NoCredentialSource),
         };
-        match text(&source["format"], "subject_token_field_name") {
-            Ok(field) => Ok(Secret::new(text(
-                &parse("credential_source", &content)?,
+        match required_text(&source["format"], "subject_token_field_name") {
+            Ok(field) => Ok(Secret::new(required_text(
+                &parse_json("credential_source", &content)?,
                 field,
             )?)),
             Err(_) => Ok(Secret::new(content.trim())),
         }
     }
 
-    async fn of_machine(&self, wanted: &TokenKind) -> Result<GoogleToken, GoogleError> {
+    async fn fetch_from_metadata(&self, wanted: &TokenKind) -> Result<GoogleToken, GoogleError> {
         let account = "instance/service-accounts/default";
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         match wanted {
             TokenKind::Access(scopes) => {
                 let path = format!("{account}/token?scopes={}", encode(&scopes.join(",")));
-                let answer = self.metadata(&path).await?;
-                GoogleToken::access(&parse("the metadata server", &answer)?)
+                let response = self.metadata(&path).await?;
+                GoogleToken::access(&parse_json("the metadata server", &response)?)
             }
             TokenKind::Id(audience) => {
                 let path = format!(
@@ -350,19 +355,19 @@ impl TokenSource {
         let url = format!("http://{}/computeMetadata/v1/{path}", self.metadata);
         let flavor = HeaderName::from_static("metadata-flavor");
         let headers = HeaderMap::from_iter([(flavor, HeaderValue::from_static("Google"))]);
-        let answer = send_request(&self.near, Method::GET, &url, headers, String::new()).await;
-        let answer = answer.map_err(|error| GoogleError::Metadata(Box::new(error)))?;
-        Ok(answer.trim().to_owned())
+        let response = send_request(&self.near, Method::GET, &url, headers, String::new()).await;
+        let response = response.map_err(|error| GoogleError::Metadata(Box::new(error)))?;
+        Ok(response.trim().to_owned())
     }
 
     /// Posts a form to the token endpoint in the credentials field `place`.
     async fn exchange(
         &self,
         file: &Json,
-        place: &str,
+        url_field: &str,
         form: &[(&str, &str)],
     ) -> Result<Json, GoogleError> {
-        let url = text(file, place).unwrap_or(TOKENS);
+        let url = required_text(file, url_field).unwrap_or(TOKENS);
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let fields = form
             .iter()
@@ -370,8 +375,8 @@ impl TokenSource {
         let body = fields.collect::<Vec<_>>().join("&");
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
-        let answer = send_request(&self.client, Method::POST, url, headers, body).await?;
-        parse(url, &answer)
+        let response = send_request(&self.client, Method::POST, url, headers, body).await?;
+        parse_json(url, &response)
     }
 }
 
@@ -415,7 +420,7 @@ impl AccessTokens {
         let credentials = self.source.find().await.map_err(failed)?;
         let token = self.source.token(&credentials, &self.wanted).await;
         let token = token.map_err(failed)?;
-        let headers = bearer(&token.text)?;
+        let headers = bearer_headers(&token.text)?;
         *cached = Some((headers.clone(), token.until));
         Ok(headers)
     }
@@ -424,10 +429,10 @@ impl AccessTokens {
 impl GoogleToken {
     /// Reads the access token from a response. Credentials with the `openid` scope also get an ID
     /// token, which Google's APIs reject.
-    fn access(answer: &Json) -> Result<Self, GoogleError> {
-        let seconds = answer["expires_in"].as_u64().unwrap_or_default();
+    fn access(response: &Json) -> Result<Self, GoogleError> {
+        let seconds = response["expires_in"].as_u64().unwrap_or_default();
         Ok(Self {
-            text: Secret::new(text(answer, "access_token")?),
+            text: Secret::new(required_text(response, "access_token")?),
             until: SystemTime::now() + Duration::from_secs(seconds),
         })
     }
@@ -447,8 +452,8 @@ impl GoogleToken {
 }
 
 /// Signs a JWT with a service account's key.
-fn sign(file: &Json, claims: &Json) -> Result<String, GoogleError> {
-    let key = text(file, "private_key")?;
+fn sign_jwt(file: &Json, claims: &Json) -> Result<String, GoogleError> {
+    let key = required_text(file, "private_key")?;
     let key = EncodingKey::from_rsa_pem(key.as_bytes())
         .map_err(|error| GoogleError::InvalidKey(error.into()))?;
     let mut header = Header::new(Algorithm::RS256);
@@ -456,26 +461,26 @@ fn sign(file: &Json, claims: &Json) -> Result<String, GoogleError> {
     jsonwebtoken::encode(&header, claims, &key).map_err(GoogleError::Sign)
 }
 
-fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, GoogleError> {
+fn required_text<'a>(object: &'a Json, name: &str) -> Result<&'a str, GoogleError> {
     let text = object[name].as_str().filter(|text| !text.is_empty());
     text.ok_or_else(|| GoogleError::MissingField(name.to_owned()))
 }
 
-fn parse(from: &str, content: &str) -> Result<Json, GoogleError> {
+fn parse_json(from: &str, content: &str) -> Result<Json, GoogleError> {
     serde_json::from_str(content).map_err(|source| GoogleError::InvalidResponse {
         server: from.to_owned(),
         source,
     })
 }
 
-fn bearer(token: &Secret) -> Result<HeaderMap, GoogleError> {
+fn bearer_headers(token: &Secret) -> Result<HeaderMap, GoogleError> {
     let value = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
     let mut value = value.map_err(|_| GoogleError::InvalidToken)?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
 }
 
-async fn read(path: &Path) -> Result<String, GoogleError> {
+async fn read_file(path: &Path) -> Result<String, GoogleError> {
     let content = tokio::fs::read_to_string(path).await;
     content.map_err(|source| GoogleError::Read {
         path: path.to_owned(),
@@ -497,16 +502,18 @@ async fn send_request(
         .parse::<Uri>()
         .map_err(|_| GoogleError::InvalidUrl(url.to_owned()))?;
     *request.headers_mut() = headers;
-    let answer = client.send(request, TIMEOUT).await?;
-    let text = String::from_utf8_lossy(&answer.body).into_owned();
-    if answer.status.is_success() {
+
+    let response = client.send(request, TIMEOUT).await?;
+    let text = String::from_utf8_lossy(&response.body).into_owned();
+    if response.status.is_success() {
         Ok(text)
     } else {
-        let why = parse(url, &text).unwrap_or_default();
+        let why = parse_json(url, &text).unwrap_or_default();
         let why = ["error_description", "error"]
             .into_iter()
             .find_map(|name| why[name].as_str());
-        let (url, status) = (url.to_owned(), answer.status);
+        let url = url.to_owned();
+        let status = response.status;
         Err(match why.map(str::to_owned) {
             Some(reason) => GoogleError::Rejected {
                 url,

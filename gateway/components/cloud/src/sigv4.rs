@@ -138,7 +138,7 @@ impl Sigv4Signer {
     ///
     /// # Errors
     /// Fails if the region is missing or the credential settings are invalid.
-    pub fn of(
+    pub fn for_service(
         region: &str,
         service: &str,
         key: Option<(&str, &Secret)>,

@@ -147,9 +147,10 @@ mod tests {
 
     const TABLE: &[Definition] = &[block::<super::Component>("http")];
 
-    fn refusal(text: &str) -> String {
+    fn diagnostics_for(text: &str) -> String {
         let files = [SourceFile::new("test.alloy", text)];
-        let (table, library) = (TABLE, standard_library());
+        let table = TABLE;
+        let library = standard_library();
         Engine::check(table, Stability::Experimental, &library, &files).render()
     }
 
@@ -173,21 +174,23 @@ mod tests {
             ),
             ("reload = true", "reload"),
         ] {
-            let found = refusal(&format!("http {{\ntls {{\n{pair}{arguments}\n}}\n}}"));
+            let found = diagnostics_for(&format!("http {{\ntls {{\n{pair}{arguments}\n}}\n}}"));
             assert!(found.contains(expected), "{arguments}: {found}");
         }
-        let found = refusal("http {\ntls { }\n}");
+
+        let found = diagnostics_for("http {\ntls { }\n}");
         assert!(
             found.contains("cert_pem or cert_file must be set"),
             "{found}"
         );
-        let found = refusal("http {\nauth {\nbasic { }\n}\n}");
+        let found = diagnostics_for("http {\nauth {\nbasic { }\n}\n}");
         assert!(
             found.contains("username") && found.contains("password"),
             "{found}"
         );
+
         let good = "client_auth_type = \"VerifyClientCertIfGiven\"\nclient_ca_pem = \"x\"";
-        let found = refusal(&format!("http {{\ntls {{\n{pair}{good}\n}}\n}}"));
+        let found = diagnostics_for(&format!("http {{\ntls {{\n{pair}{good}\n}}\n}}"));
         assert!(
             !found.contains("error:") && found.contains("cannot read k on this host"),
             "{found}"

@@ -105,6 +105,7 @@ impl Arguments {
                 .then_some(())
                 .ok_or_else(|| ArgumentError::new(argument, message))
         };
+
         let second = Duration::from_secs(1);
         require(
             "compression",
@@ -136,6 +137,7 @@ impl Arguments {
             is_topic_name(&self.topic_prefix) && !self.topic_prefix.contains('.'),
             "must consist of ASCII letters, digits, \"_\" and \"-\"",
         )?;
+
         let mut names = BTreeSet::new();
         for name in self.topics.values() {
             require(
@@ -149,6 +151,7 @@ impl Arguments {
                 &format!("uses {name:?} for two destinations"),
             )?;
         }
+
         require(
             "window_size",
             self.window_size.bytes() > 0,
@@ -194,6 +197,7 @@ impl graph::Component for Component {
                     .into(),
             );
         }
+
         let settings = KafkaLogSettings {
             cluster,
             topic_prefix: arguments.topic_prefix,

@@ -125,13 +125,13 @@ impl Component {
         stop: &CancellationToken,
     ) {
         let count = lines.len();
-        if !self.own.forward(payload(lines), stop).await {
+        if !self.own.forward(to_payload(lines), stop).await {
             wanted.lose(count);
         }
     }
 }
 
-fn payload(lines: Vec<InternalLogLine>) -> Payload {
+fn to_payload(lines: Vec<InternalLogLine>) -> Payload {
     let entry = |line: InternalLogLine| LokiEntry {
         timestamp_nanoseconds: line.time_nanoseconds,
         line: line.text,

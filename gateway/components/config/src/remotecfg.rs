@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     api::RemoteConfigClient,
-    cache::{ConfigCache, identifier},
+    cache::{ConfigCache, load_or_create_id},
     metrics::RemoteConfigMetrics,
     poller::{CollectorIdentity, ConfigPoller},
 };
@@ -116,7 +116,7 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     ctx: ComponentContext,
-    beside: Option<Arc<RemoteGraphHandle>>,
+    remote_graph: Option<Arc<RemoteGraphHandle>>,
 }
 
 impl graph::Component for Component {
@@ -126,13 +126,13 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // The new instance acquires its hold before the old one releases it, so a reload does not
         // stop the remote configuration.
-        let wants = !arguments.url.is_empty();
-        let beside = wants.then(|| Arc::new(ctx.services().remote_graph().hold()));
+        let is_enabled = !arguments.url.is_empty();
+        let remote_graph = is_enabled.then(|| Arc::new(ctx.services().remote_graph().hold()));
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
             ctx,
-            beside,
+            remote_graph,
         })
     }
 
@@ -141,11 +141,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let Some(beside) = self.beside.clone() else {
+        let Some(remote_graph) = self.remote_graph.clone() else {
             stop.cancelled().await;
             return Ok(());
         };
-        let (follower, ctx) = (self.follower(beside)?, &self.ctx);
+        let poller = self.build_poller(remote_graph)?;
+        let ctx = &self.ctx;
         let report = |polled: Result<(), ComponentError>| match polled {
             Ok(()) => ctx.report(Health::healthy("the remote configuration is running")),
             Err(error) => {
@@ -153,13 +154,16 @@ impl graph::Component for Component {
                 ctx.report(Health::unhealthy(error.to_string()));
             }
         };
-        follower.run(&stop, report).await;
+        poller.run(&stop, report).await;
         Ok(())
     }
 }
 
 impl Component {
-    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<ConfigPoller, ComponentError> {
+    fn build_poller(
+        &self,
+        remote_graph: Arc<RemoteGraphHandle>,
+    ) -> Result<ConfigPoller, ComponentError> {
         let Arguments {
             id,
             name,
@@ -167,12 +171,13 @@ impl Component {
             url,
             ..
         } = &self.arguments;
+
         let services = self.ctx.services();
         let storage = services
             .storage()
             .ok_or("remotecfg requires a storage directory (--storage.path)")?;
         let id = match id.as_deref() {
-            None | Some("") => identifier(storage)?,
+            None | Some("") => load_or_create_id(storage)?,
             Some(id) => id.to_owned(),
         };
         let attributes = self.arguments.all_attributes();
@@ -182,13 +187,14 @@ impl Component {
             attributes,
             poll_frequency: *poll_frequency,
         };
+
         // The version is excluded so that the cached configuration survives upgrades.
         let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
         Ok(ConfigPoller::new(
             RemoteConfigClient::new(self.client.clone(), url),
             identity,
             ConfigCache::new(storage, &properties),
-            beside,
+            remote_graph,
             RemoteConfigMetrics::new(services.metrics()),
         ))
     }

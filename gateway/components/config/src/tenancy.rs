@@ -210,6 +210,7 @@ impl graph::Component for Component {
         let issuers = issuers.collect::<Result<Vec<_>, _>>().context("from.jwt")?;
         let logins = LoginMethods::new(arguments.certificate, &issuers, arguments.token.as_ref())?;
         let login_problems = logins.as_ref().and_then(LoginMethods::describe_problems);
+
         let policy = TenantPolicy {
             excluded_receivers: NamePatterns(arguments.excluded_receivers),
             credentials: logins.map(|logins| Arc::new(logins) as Arc<dyn CredentialVerifier>),
@@ -224,6 +225,7 @@ impl graph::Component for Component {
             counts_series: arguments.count_series,
             series_idle_timeout: arguments.series_idle_timeout,
         };
+
         Ok(Self {
             policy: Arc::new(policy),
             login_problems,

@@ -121,8 +121,8 @@ impl graph::Component for Component {
             }
             Some(remote) => {
                 let strategies = remote.strategies(self.arguments.sampling_fraction)?;
-                let kept = strategies.clone();
-                let sampling = Box::new(move |trace, name: &str| kept.keeps(trace, name));
+                let shared = strategies.clone();
+                let sampling = Box::new(move |trace, name: &str| shared.keeps(trace, name));
                 tokio::select! {
                     () = self.forward(sampling, &stop) => {}
                     never = strategies.follow() => match never {},
@@ -181,8 +181,9 @@ impl Component {
                 Some(endpoint) => endpoint.send(spans.clone()).await,
             }
         };
-        let here =
-            async { self.own.is_empty() || self.own.forward(payload(spans.clone()), stop).await };
+        let here = async {
+            self.own.is_empty() || self.own.forward(to_payload(spans.clone()), stop).await
+        };
         let (elsewhere, here) = tokio::join!(elsewhere, here);
         if !elsewhere || !here {
             self.ctx.services().logs().spans().lose(count);
@@ -190,7 +191,7 @@ impl Component {
     }
 }
 
-fn payload(spans: Vec<SpanData>) -> Payload {
+fn to_payload(spans: Vec<SpanData>) -> Payload {
     let count = spans.len() as u64;
     let resource = ResourceAttributesWithSchema::from(&resource());
     let request = ExportTraceServiceRequest {

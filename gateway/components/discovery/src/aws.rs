@@ -159,7 +159,8 @@ impl TargetSource for AwsDiscovery {
         if arguments.account.port == 0 {
             arguments.account.port = DEFAULT_PORT;
         }
-        let (account, filter) = (arguments.account.clone(), arguments.filter.clone());
+        let account = arguments.account.clone();
+        let filter = arguments.filter.clone();
         let client = match arguments.role {
             AwsRole::Ec2 => RoleClient::Ec2(Ec2Discovery::new(ec2::Arguments { account, filter })?),
             AwsRole::Ecs => RoleClient::Ecs(arguments.client(ecs::SERVICE, 20)?),
@@ -187,14 +188,20 @@ impl TargetSource for AwsDiscovery {
             RoleClient::Ecs(aws) => {
                 let session = aws.session().await?;
                 let ec2 = aws.sibling(&session, ec2::EC2)?;
-                (aws, ecs::targets(&session, &ec2, arguments).await)
+                (aws, ecs::list_targets(&session, &ec2, arguments).await)
             }
             RoleClient::Elasticache(aws) => (
                 aws,
-                elasticache::targets(&*aws.session().await?, &arguments.clusters).await,
+                elasticache::list_targets(&*aws.session().await?, &arguments.clusters).await,
             ),
-            RoleClient::Msk(aws) => (aws, msk::targets(&*aws.session().await?, arguments).await),
-            RoleClient::Rds(aws) => (aws, rds::targets(&*aws.session().await?, arguments).await),
+            RoleClient::Msk(aws) => (
+                aws,
+                msk::list_targets(&*aws.session().await?, arguments).await,
+            ),
+            RoleClient::Rds(aws) => (
+                aws,
+                rds::list_targets(&*aws.session().await?, arguments).await,
+            ),
         };
         found.inspect_err(|_| aws.forget())
     }

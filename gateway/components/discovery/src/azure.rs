@@ -36,7 +36,7 @@ use interfaces::InterfaceCache;
 use serde_json::Value;
 
 use crate::{
-    json::{PrefixedLabels, list, text},
+    json::{PrefixedLabels, as_list, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -83,7 +83,8 @@ impl TargetSource for AzureDiscovery {
             if scale_set["properties"]["orchestrationMode"] == "Flexible" {
                 continue;
             }
-            let (id, name) = (text(&scale_set["id"]), text(&scale_set["name"]));
+            let id = to_text(&scale_set["id"]);
+            let name = to_text(&scale_set["name"]);
             let members = self.machine_targets(&id, Some(&name)).await;
             targets.extend(unless_deleted(members)?.unwrap_or_default());
         }
@@ -117,8 +118,8 @@ impl AzureDiscovery {
         machine: &Value,
         scale_set: Option<&str>,
     ) -> Result<Option<Target>, CloudApiError> {
-        for reference in list(&machine["properties"]["networkProfile"]["networkInterfaces"]) {
-            let id = text(&reference["id"]);
+        for reference in as_list(&machine["properties"]["networkProfile"]["networkInterfaces"]) {
+            let id = to_text(&reference["id"]);
             let lookup = self.interfaces.get(&self.client, &id, scale_set.is_some());
             let Some(interface) = lookup.await?.filter(|interface| interface.is_primary) else {
                 continue;
@@ -137,7 +138,8 @@ impl AzureDiscovery {
     }
 
     fn labels(&self, machine: &Value) -> PrefixedLabels {
-        let (id, properties) = (text(&machine["id"]), &machine["properties"]);
+        let id = to_text(&machine["id"]);
+        let properties = &machine["properties"];
         let mut labels = PrefixedLabels::new("__meta_azure_");
         labels.set_text("subscription_id", self.arguments.subscription_id.as_str());
         labels.set_text("tenant_id", self.arguments.tenant());

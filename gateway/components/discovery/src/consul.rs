@@ -20,7 +20,7 @@ use support::{
 use syntax::Secret;
 
 use super::{
-    json::{PrefixedLabels, below, fetch, joined, list, text},
+    json::{PrefixedLabels, as_list, fetch_json, join_enclosed, join_url, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -94,8 +94,8 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
-        let place = self.client.at(&self.url());
-        place
+        let endpoint = self.client.at(&self.url());
+        endpoint
             .map(drop)
             .map_err(|why| ArgumentError::new("server", why))
     }
@@ -180,8 +180,8 @@ impl TargetSource for ConsulDiscovery {
     const FAILURES: &'static str = "prometheus_sd_consul_rpc_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let place = arguments.client.at(&arguments.url());
-        let (url, mut client) = place.map_err(|why| format!("server {why}"))?;
+        let endpoint = arguments.client.at(&arguments.url());
+        let (url, mut client) = endpoint.map_err(|why| format!("server {why}"))?;
         if !client.has_credentials() && !arguments.username.is_empty() {
             client.basic_auth = Some(BasicAuth {
                 password: arguments.password.clone(),
@@ -210,7 +210,7 @@ impl TargetSource for ConsulDiscovery {
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let datacenter = match self.arguments.datacenter.as_str() {
-            "" => text(&self.query("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
+            "" => to_text(&self.query("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
             datacenter => datacenter.to_owned(),
         };
         let found = stream::iter(self.services().await?)
@@ -242,8 +242,8 @@ impl ConsulDiscovery {
         if arguments.allow_stale {
             parameters.push(("stale", ""));
         }
-        let url = below(&self.url, path, &parameters)?;
-        fetch(&self.client, &url).await
+        let url = join_url(&self.url, path, &parameters)?;
+        fetch_json(&self.client, &url).await
     }
 
     /// Returns the names of the matching services.
@@ -255,7 +255,7 @@ impl ConsulDiscovery {
         let catalog = self.query("/v1/catalog/services", &[]).await?;
         let known = catalog.as_object().into_iter().flatten();
         let wanted = known.filter(|(name, its)| {
-            let has = |tag: &String| list(its).iter().any(|its| its == tag.as_str());
+            let has = |tag: &String| as_list(its).iter().any(|its| its == tag.as_str());
             (services.is_empty() || services.contains(name)) && tags.iter().all(has)
         });
         Ok(wanted.map(|(name, _)| name.clone()).collect())
@@ -270,20 +270,22 @@ impl ConsulDiscovery {
             percent_encoding::utf8_percent_encode(&name, percent_encoding::NON_ALPHANUMERIC);
         let path = format!("/v1/health/service/{encoded}");
         let found = self.query(&path, &self.arguments.tags).await?;
-        let target =
-            |found: &Value| target(found, &name, datacenter, &self.arguments.tag_separator);
-        Ok(list(&found).iter().map(target).collect())
+        let target = |found: &Value| {
+            instance_target(found, &name, datacenter, &self.arguments.tag_separator)
+        };
+        Ok(as_list(&found).iter().map(target).collect())
     }
 }
 
 /// Converts a service instance to a target.
-fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
-    let (node, service) = (&found["Node"], &found["Service"]);
+fn instance_target(instance: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
+    let node = &instance["Node"];
+    let service = &instance["Service"];
     let mut labels = PrefixedLabels::new("__meta_consul_");
     labels.set_text("service", name);
     labels.set_text("dc", datacenter);
-    labels.set_text("health", health(&found["Checks"]));
-    labels.set_text("tags", joined(&service["Tags"], tag_separator));
+    labels.set_text("health", worst_status(&instance["Checks"]));
+    labels.set_text("tags", join_enclosed(&service["Tags"], tag_separator));
     for (name, value) in [
         ("address", &node["Address"]),
         ("node", &node["Node"]),
@@ -299,20 +301,20 @@ fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> T
     labels.set_each("service_metadata_", &service["Meta"]);
     labels.set_each("tagged_address_", &node["TaggedAddresses"]);
     // A service may have a different address than the node it is registered on.
-    let own = text(&service["Address"]);
+    let own = to_text(&service["Address"]);
     let host = if own.is_empty() {
-        text(&node["Address"])
+        to_text(&node["Address"])
     } else {
         own
     };
-    labels.at(&host, text(&service["Port"]))
+    labels.at(&host, to_text(&service["Port"]))
 }
 
 /// Returns the worst status of an instance's health checks.
-fn health(checks: &Value) -> &'static str {
-    let is = |word: &str| list(checks).iter().any(|check| check["Status"] == word);
-    let is_maintained = list(checks).iter().any(|check| {
-        let id = text(&check["CheckID"]);
+fn worst_status(checks: &Value) -> &'static str {
+    let is = |word: &str| as_list(checks).iter().any(|check| check["Status"] == word);
+    let is_maintained = as_list(checks).iter().any(|check| {
+        let id = to_text(&check["CheckID"]);
         id == "_node_maintenance" || id.starts_with("_service_maintenance:")
     });
     match () {
@@ -366,7 +368,7 @@ mod tests {
         ] {
             let arguments = decode(&format!("server = {server:?}\nscheme = {scheme:?}"));
             let consul = ConsulDiscovery::new(arguments.unwrap()).unwrap();
-            assert_eq!(below(&consul.url, "/v1/agent", &[]).unwrap(), expected);
+            assert_eq!(join_url(&consul.url, "/v1/agent", &[]).unwrap(), expected);
         }
         let error = decode::<Arguments>("server = \"unix://consul/socket\"").unwrap_err();
         assert!(error.contains("must start with http://"), "{error}");

@@ -29,7 +29,7 @@ use syntax::Secret;
 
 use super::{
     consul::{self, ConsulDiscovery, ConsulWithEnvironment},
-    json::{PrefixedLabels, joined, list, text},
+    json::{PrefixedLabels, as_list, join_enclosed, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -96,11 +96,11 @@ impl Arguments {
 
     fn selects(&self, instance: &Value) -> bool {
         let has_tag = |tag: &String| {
-            list(&instance["Tags"])
+            as_list(&instance["Tags"])
                 .iter()
                 .any(|its| its == tag.as_str())
         };
-        (self.services.is_empty() || self.services.contains(&text(&instance["Service"])))
+        (self.services.is_empty() || self.services.contains(&to_text(&instance["Service"])))
             && self.tags.iter().all(has_tag)
     }
 }
@@ -134,12 +134,13 @@ impl TargetSource for ConsulAgentDiscovery {
         let agent = self.consul.query("/v1/agent/self", &[]).await?;
         let instances = self.consul.query("/v1/agent/services", &[]).await?;
         let checks = self.consul.query("/v1/agent/checks", &[]).await?;
+
         // The checks of the node have no service name.
-        let statuses: HashSet<(&str, &str)> = values(&checks)
+        let statuses: HashSet<(&str, &str)> = object_values(&checks)
             .filter_map(|check| check["ServiceName"].as_str().zip(check["Status"].as_str()))
             .collect();
         let mut services: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-        for instance in values(&instances) {
+        for instance in object_values(&instances) {
             services
                 .entry(instance["Service"].as_str().unwrap_or_default())
                 .or_default()
@@ -150,6 +151,7 @@ impl TargetSource for ConsulAgentDiscovery {
                 .iter()
                 .any(|instance| self.arguments.selects(instance))
         });
+
         let mut targets = Vec::new();
         for (name, instances) in services {
             let health = ["critical", "warning"].into_iter().find(|status| {
@@ -165,7 +167,7 @@ impl TargetSource for ConsulAgentDiscovery {
     }
 }
 
-fn values(object: &Value) -> impl Iterator<Item = &Value> {
+fn object_values(object: &Value) -> impl Iterator<Item = &Value> {
     object
         .as_object()
         .into_iter()
@@ -179,12 +181,13 @@ impl ConsulAgentDiscovery {
             "" => labels.set("dc", &agent["Config"]["Datacenter"]),
             datacenter => labels.set_text("dc", datacenter),
         }
+
         let port = instance["Port"].as_u64().unwrap_or(0);
         labels.set_text("health", health);
         labels.set_text("service_port", port.to_string());
         labels.set_text(
             "tags",
-            joined(&instance["Tags"], &self.arguments.tag_separator),
+            join_enclosed(&instance["Tags"], &self.arguments.tag_separator),
         );
         for (name, value) in [
             ("address", &agent["Member"]["Addr"]),
@@ -195,6 +198,7 @@ impl ConsulAgentDiscovery {
         ] {
             labels.set(name, value);
         }
+
         labels.set_each("metadata_", &agent["Meta"]);
         labels.set_each("service_metadata_", &instance["Meta"]);
         for (name, tagged) in instance["TaggedAddresses"]
@@ -202,11 +206,12 @@ impl ConsulAgentDiscovery {
             .into_iter()
             .flatten()
         {
-            let address = join_host_port(&text(&tagged["Address"]), text(&tagged["Port"]));
+            let address = join_host_port(&to_text(&tagged["Address"]), to_text(&tagged["Port"]));
             labels.set_text(&format!("tagged_address_{}", sanitize(name)), address);
         }
+
         match instance["Address"].as_str() {
-            None | Some("") => labels.at(&text(&agent["Member"]["Addr"]), port),
+            None | Some("") => labels.at(&to_text(&agent["Member"]["Addr"]), port),
             Some(host) => labels.at(host, port),
         }
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const LIFETIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the value of an optional secret, or an empty string.
-pub(super) fn exposed(secret: &Option<Secret>) -> &str {
+pub(super) fn expose_or_empty(secret: &Option<Secret>) -> &str {
     secret.as_ref().map_or("", Secret::expose)
 }
 

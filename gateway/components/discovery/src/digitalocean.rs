@@ -23,7 +23,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, first_text, joined, list, text},
+    json::{PrefixedLabels, as_list, first_text, join_enclosed, to_text},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -102,7 +102,8 @@ impl TargetSource for DigitalOceanDiscovery {
     const FAILURES: &'static str = "prometheus_sd_digitalocean_failures";
 
     fn new(arguments: DigitalOceanArguments) -> Result<Self, ComponentError> {
-        let (role, arguments) = (arguments.role, arguments.shared);
+        let role = arguments.role;
+        let arguments = arguments.shared;
         let url = Uri::from_static("https://api.digitalocean.com/v2");
         let api = JsonApi::new(url, HttpClient::new(&arguments.client)?);
         Ok(Self {
@@ -138,16 +139,14 @@ impl TargetSource for DigitalOceanDiscovery {
             .await?;
         Ok(droplets
             .iter()
-            .filter_map(|droplet| target(droplet, self.arguments.port))
+            .filter_map(|droplet| droplet_target(droplet, self.arguments.port))
             .collect())
     }
 }
 
 fn database_target(cluster: &Value, port: u16) -> Option<Target> {
-    let (private, public) = (
-        &cluster["private_connection"]["host"],
-        &cluster["connection"]["host"],
-    );
+    let private = &cluster["private_connection"]["host"];
+    let public = &cluster["connection"]["host"];
     let mut labels = PrefixedLabels::new("__meta_digitalocean_db_");
     for name in [
         "engine", "id", "name", "region", "size", "status", "version",
@@ -157,21 +156,22 @@ fn database_target(cluster: &Value, port: u16) -> Option<Target> {
     labels.set_integer("num_nodes", &cluster["num_nodes"]);
     labels.set_some("private_host", private);
     labels.set_some("host", public);
-    for tag in list(&cluster["tags"]) {
-        labels.set_text(&format!("tag_{}", text(tag)), "true");
+    for tag in as_list(&cluster["tags"]) {
+        labels.set_text(&format!("tag_{}", to_text(tag)), "true");
     }
     Some(labels.at(first_text([private, public])?, port))
 }
 
 /// Returns `None` for a Droplet that has no IPv4 address yet.
-fn target(droplet: &Value, port: u16) -> Option<Target> {
-    list(&droplet["networks"]["v4"]).first()?;
+fn droplet_target(droplet: &Value, port: u16) -> Option<Target> {
+    as_list(&droplet["networks"]["v4"]).first()?;
     let address = |version: &str, kind: &str| {
-        let network = list(&droplet["networks"][version])
+        let network = as_list(&droplet["networks"][version])
             .iter()
             .find(|network| network["type"] == kind);
         network.map_or(&Value::Null, |network| &network["ip_address"])
     };
+
     let mut labels = PrefixedLabels::new("__meta_digitalocean_");
     for (name, value) in [
         ("droplet_id", &droplet["id"]),
@@ -189,11 +189,12 @@ fn target(droplet: &Value, port: u16) -> Option<Target> {
         labels.set(name, value);
     }
     for name in ["features", "tags"] {
-        if !list(&droplet[name]).is_empty() {
-            labels.set_text(name, joined(&droplet[name], ","));
+        if !as_list(&droplet[name]).is_empty() {
+            labels.set_text(name, join_enclosed(&droplet[name], ","));
         }
     }
-    Some(labels.at(&text(address("v4", "public")), port))
+
+    Some(labels.at(&to_text(address("v4", "public")), port))
 }
 
 #[cfg(test)]
@@ -205,9 +206,10 @@ mod tests {
     #[test]
     fn target_has_the_public_address() {
         let v4 = json!([{"type": "private", "ip_address": "10.0.0.1"}, {"type": "public", "ip_address": "192.0.2.1"}]);
-        let found = target(&json!({"networks": {"v4": v4}, "tags": ["a", "b"]}), 80).unwrap();
+        let found =
+            droplet_target(&json!({"networks": {"v4": v4}, "tags": ["a", "b"]}), 80).unwrap();
         assert_eq!(found.get("__address__"), Some("192.0.2.1:80"));
         assert_eq!(found.get("__meta_digitalocean_tags"), Some(",a,b,"));
-        assert!(target(&json!({"networks": {"v4": []}}), 80).is_none());
+        assert!(droplet_target(&json!({"networks": {"v4": []}}), 80).is_none());
     }
 }

@@ -96,7 +96,7 @@ pub struct DnsDiscovery {
     kind: RecordType,
     /// The last successful result for each name.
     found: Mutex<BTreeMap<String, Vec<Target>>>,
-    meters: DnsLookupMetrics,
+    metrics: DnsLookupMetrics,
 }
 
 /// Lookup metrics.
@@ -119,7 +119,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let count = |name, help| counter(&ctx, name, help);
-        let meters = DnsLookupMetrics {
+        let metrics = DnsLookupMetrics {
             lookups: count("prometheus_sd_dns_lookups", "DNS lookups performed"),
             failures: count(
                 "prometheus_sd_dns_lookup_failures",
@@ -127,7 +127,7 @@ impl graph::Component for Component {
             ),
         };
         Ok(Self {
-            search: DnsDiscovery::new(arguments, meters),
+            search: DnsDiscovery::new(arguments, metrics),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -144,12 +144,12 @@ impl graph::Component for Component {
 
 impl DnsDiscovery {
     /// Creates a discoverer without querying.
-    pub fn new(arguments: Arguments, meters: DnsLookupMetrics) -> Self {
+    pub fn new(arguments: Arguments, metrics: DnsLookupMetrics) -> Self {
         Self {
             kind: record_type(&arguments.kind).unwrap_or(RecordType::SRV),
             found: Mutex::default(),
             arguments,
-            meters,
+            metrics,
         }
     }
 
@@ -176,9 +176,9 @@ impl DnsDiscovery {
     async fn refresh_with(&self, resolver: &DnsResolver, event_sink: &impl TargetSink) {
         let mut problem = None;
         for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
-            let asked = names.iter().map(|name| self.look_up(resolver, name));
-            for (name, answer) in names.iter().zip(futures::future::join_all(asked).await) {
-                match answer {
+            let lookups = names.iter().map(|name| self.look_up(resolver, name));
+            for (name, result) in names.iter().zip(futures::future::join_all(lookups).await) {
+                match result {
                     Ok(targets) => {
                         self.found.lock().insert(name.clone(), targets);
                     }
@@ -191,16 +191,16 @@ impl DnsDiscovery {
     }
 
     async fn look_up(&self, resolver: &DnsResolver, name: &str) -> Result<Vec<Target>, String> {
-        self.meters.lookups.inc();
+        self.metrics.lookups.inc();
         match resolver.records(name, self.kind).await {
             Ok(records) => {
                 let records = records.iter();
                 Ok(records
-                    .filter_map(|record| target(name, record, self.arguments.port))
+                    .filter_map(|record| record_target(name, record, self.arguments.port))
                     .collect())
             }
             Err(error) => {
-                self.meters.failures.inc();
+                self.metrics.failures.inc();
                 Err(format!("failed to look up {} {name}: {error}", self.kind))
             }
         }
@@ -208,7 +208,7 @@ impl DnsDiscovery {
 }
 
 /// Converts a record to a target. Returns `None` for a CNAME.
-fn target(name: &str, data: &RData, port: u16) -> Option<Target> {
+fn record_target(name: &str, data: &RData, port: u16) -> Option<Target> {
     let rooted = |name: &hickory_resolver::proto::rr::Name| {
         let mut text = name.to_string();
         if !text.ends_with('.') {
@@ -221,6 +221,7 @@ fn target(name: &str, data: &RData, port: u16) -> Option<Target> {
         IpAddr::V4(ip) => format!("{ip}:{port}"),
         IpAddr::V6(ip) => format!("[{ip}]:{port}"),
     };
+
     let mut labels = vec![("__meta_dns_name", name.to_owned())];
     let address = match data {
         RData::A(address) => ip(address.0.into()),
@@ -246,6 +247,7 @@ fn target(name: &str, data: &RData, port: u16) -> Option<Target> {
         }
         _ => return None,
     };
+
     labels.push(("__address__", address));
     Some(Target::new(labels))
 }

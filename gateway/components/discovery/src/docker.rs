@@ -114,9 +114,9 @@ impl TargetSource for DockerDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let place = &self.arguments.host;
+        let host = &self.arguments.host;
         let failed =
-            |why| format!("failed to list containers from the Docker daemon at {place}: {why}");
+            |why| format!("failed to list containers from the Docker daemon at {host}: {why}");
         Ok(self.list_targets().await.map_err(failed)?)
     }
 }
@@ -132,7 +132,11 @@ impl DockerDiscovery {
         let networks = engine.list_networks().await;
         let networks =
             networks.map_err(|error| format!("failed to list networks: {}", sentence(error)))?;
-        Ok(labels::targets(&self.arguments, &containers, &networks))
+        Ok(labels::container_targets(
+            &self.arguments,
+            &containers,
+            &networks,
+        ))
     }
 }
 

@@ -29,7 +29,7 @@ use support::{
 
 use super::{
     docker::DockerFilter,
-    json::{PrefixedLabels, list, text},
+    json::{PrefixedLabels, as_list, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -118,14 +118,14 @@ impl TargetSource for SwarmDiscovery {
         let port = self.arguments.port;
         match self.arguments.role {
             SwarmRole::Nodes => {
-                let nodes = list(&wanted).iter();
+                let nodes = as_list(&wanted).iter();
                 Ok(nodes
-                    .map(|node| manager(node).at(&address(node), port))
+                    .map(|node| node_role_labels(node).at(&node_address(node), port))
                     .collect())
             }
             SwarmRole::Services => {
                 let networks = self.networks().await?;
-                let services = list(&wanted).iter();
+                let services = as_list(&wanted).iter();
                 Ok(services
                     .flat_map(|found| service_targets(found, &networks, port))
                     .collect())
@@ -136,7 +136,7 @@ impl TargetSource for SwarmDiscovery {
                     nodes: by_id(&self.query("nodes", false).await?),
                     networks: self.networks().await?,
                 };
-                let tasks = list(&wanted).iter();
+                let tasks = as_list(&wanted).iter();
                 Ok(tasks.flat_map(|task| context.targets(task, port)).collect())
             }
         }
@@ -144,7 +144,7 @@ impl TargetSource for SwarmDiscovery {
 }
 
 impl SwarmDiscovery {
-    async fn query(&self, what: &str, is_filtered: bool) -> Result<Value, String> {
+    async fn query(&self, resource: &str, is_filtered: bool) -> Result<Value, String> {
         let mut filters: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
         for filter in self.arguments.filter.iter().filter(|_| is_filtered) {
             filters
@@ -154,28 +154,30 @@ impl SwarmDiscovery {
         }
         let filters = json!(filters).to_string();
         let filters = utf8_percent_encode(&filters, NON_ALPHANUMERIC);
-        let path = format!("/{what}?filters={filters}");
+        let path = format!("/{resource}?filters={filters}");
         let failed = |why: String| {
             format!(
-                "failed to list Swarm {what} at {}: {why}",
+                "failed to list Swarm {resource} at {}: {why}",
                 self.arguments.host
             )
         };
-        let answer = self
+
+        let response = self
             .host
             .open(&self.client, &path, self.arguments.refresh_interval);
-        let answer = answer.await.map_err(|error| failed(error.to_string()))?;
-        let (head, body) = answer.into_parts();
+        let response = response.await.map_err(|error| failed(error.to_string()))?;
+        let (head, body) = response.into_parts();
         let body = Limited::new(body, SOURCE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
-        let answer = serde_json::from_slice::<Value>(&body);
-        match (head.status.is_success(), answer) {
-            (true, Ok(answer @ (Value::Array(_) | Value::Null))) => Ok(answer),
-            (true, Ok(_)) => Err(failed(format!("the response has no list of {what}"))),
+
+        let document = serde_json::from_slice::<Value>(&body);
+        match (head.status.is_success(), document) {
+            (true, Ok(items @ (Value::Array(_) | Value::Null))) => Ok(items),
+            (true, Ok(_)) => Err(failed(format!("the response has no list of {resource}"))),
             (true, Err(error)) => Err(failed(error.to_string())),
-            (false, answer) => {
-                let why = answer
-                    .map(|answer| text(&answer["message"]))
+            (false, document) => {
+                let why = document
+                    .map(|document| to_text(&document["message"]))
                     .unwrap_or_default();
                 Err(failed(format!("daemon returned {} {why}", head.status)))
             }
@@ -186,7 +188,7 @@ impl SwarmDiscovery {
     async fn networks(&self) -> Result<HashMap<String, PrefixedLabels>, String> {
         let networks = self.query("networks", false).await?;
         let labels = |network: &Value| {
-            let mut labels = labels();
+            let mut labels = swarm_labels();
             for (name, field) in [("id", "Id"), ("name", "Name"), ("scope", "Scope")] {
                 labels.set(&format!("network_{name}"), &network[field]);
             }
@@ -197,41 +199,46 @@ impl SwarmDiscovery {
                 );
             }
             labels.set_each("network_label_", &network["Labels"]);
-            (text(&network["Id"]), labels)
+            (to_text(&network["Id"]), labels)
         };
-        Ok(list(&networks).iter().map(labels).collect())
+        Ok(as_list(&networks).iter().map(labels).collect())
     }
 }
 
-fn labels() -> PrefixedLabels {
+fn swarm_labels() -> PrefixedLabels {
     PrefixedLabels::new("__meta_dockerswarm_")
 }
 
 fn by_id(found: &Value) -> HashMap<String, Value> {
-    let found = list(found).iter();
-    found.map(|one| (text(&one["ID"]), one.clone())).collect()
+    let found = as_list(found).iter();
+    found
+        .map(|one| (to_text(&one["ID"]), one.clone()))
+        .collect()
 }
 
 /// Strips the prefix length from a CIDR address.
-fn bare(address: &Value) -> String {
-    let address = text(address);
+fn strip_prefix_length(address: &Value) -> String {
+    let address = to_text(address);
     address.split('/').next().unwrap_or_default().to_owned()
 }
 
 /// Returns the published TCP ports of a service or task.
-fn published(ports: &Value) -> impl Iterator<Item = &Value> {
-    list(ports).iter().filter(|port| port["Protocol"] == "tcp")
+fn published_ports(ports: &Value) -> impl Iterator<Item = &Value> {
+    as_list(ports)
+        .iter()
+        .filter(|port| port["Protocol"] == "tcp")
 }
 
 // === nodes ===
 
-fn address(node: &Value) -> String {
-    text(&node["Status"]["Addr"])
+fn node_address(node: &Value) -> String {
+    to_text(&node["Status"]["Addr"])
 }
 
-fn node(node: &Value) -> PrefixedLabels {
-    let mut labels = labels();
-    let (spec, about) = (&node["Spec"], &node["Description"]);
+fn node_labels(node: &Value) -> PrefixedLabels {
+    let mut labels = swarm_labels();
+    let spec = &node["Spec"];
+    let about = &node["Description"];
     for (name, value) in [
         ("id", &node["ID"]),
         ("role", &spec["Role"]),
@@ -249,8 +256,8 @@ fn node(node: &Value) -> PrefixedLabels {
 }
 
 /// Returns a node's labels plus those that only the `nodes` role has.
-fn manager(found: &Value) -> PrefixedLabels {
-    let mut labels = node(found);
+fn node_role_labels(found: &Value) -> PrefixedLabels {
+    let mut labels = node_labels(found);
     let version = &found["Description"]["Engine"]["EngineVersion"];
     labels.set("node_engine_version", version);
     let status = &found["ManagerStatus"];
@@ -267,8 +274,8 @@ fn manager(found: &Value) -> PrefixedLabels {
 
 // === services ===
 
-fn service(service: &Value) -> PrefixedLabels {
-    let mut labels = labels();
+fn service_labels(service: &Value) -> PrefixedLabels {
+    let mut labels = swarm_labels();
     let spec = &service["Spec"];
     labels.set("service_id", &service["ID"]);
     labels.set("service_name", &spec["Name"]);
@@ -283,36 +290,39 @@ fn service(service: &Value) -> PrefixedLabels {
 }
 
 fn service_targets(
-    found: &Value,
+    service: &Value,
     networks: &HashMap<String, PrefixedLabels>,
     port: u16,
 ) -> Vec<Target> {
-    let mut common = service(found);
-    let container = &found["Spec"]["TaskTemplate"]["ContainerSpec"];
+    let mut common = service_labels(service);
+    let container = &service["Spec"]["TaskTemplate"]["ContainerSpec"];
     if !container.is_null() {
         common.set("service_task_container_hostname", &container["Hostname"]);
         common.set("service_task_container_image", &container["Image"]);
     }
-    let update = &found["UpdateStatus"];
+    let update = &service["UpdateStatus"];
     if !update.is_null() {
         common.set("service_updating_status", &update["State"]);
     }
-    let endpoint = &found["Endpoint"];
+
+    let endpoint = &service["Endpoint"];
     let mut targets = Vec::new();
-    for place in list(&endpoint["VirtualIPs"]) {
-        let (host, mut of_place) = (bare(&place["Addr"]), common.clone());
-        if let Some(network) = networks.get(&text(&place["NetworkID"])) {
-            of_place.extend(network);
+    for virtual_ip in as_list(&endpoint["VirtualIPs"]) {
+        let host = strip_prefix_length(&virtual_ip["Addr"]);
+        let mut ip_labels = common.clone();
+        if let Some(network) = networks.get(&to_text(&virtual_ip["NetworkID"])) {
+            ip_labels.extend(network);
         }
+
         let before = targets.len();
-        targets.extend(published(&endpoint["Ports"]).map(|port| {
-            let mut labels = of_place.clone();
+        targets.extend(published_ports(&endpoint["Ports"]).map(|port| {
+            let mut labels = ip_labels.clone();
             labels.set("service_endpoint_port_name", &port["Name"]);
             labels.set("service_endpoint_port_publish_mode", &port["PublishMode"]);
-            labels.at(&host, text(&port["PublishedPort"]))
+            labels.at(&host, to_text(&port["PublishedPort"]))
         }));
         if targets.len() == before {
-            targets.push(of_place.at(&host, port));
+            targets.push(ip_labels.at(&host, port));
         }
     }
     targets
@@ -330,7 +340,7 @@ struct TaskContext {
 impl TaskContext {
     fn targets(&self, task: &Value, port: u16) -> Vec<Target> {
         let status = &task["Status"];
-        let mut common = labels();
+        let mut common = swarm_labels();
         common.set("task_id", &task["ID"]);
         common.set("task_desired_state", &task["DesiredState"]);
         common.set("task_state", &status["State"]);
@@ -344,33 +354,34 @@ impl TaskContext {
             common.set("task_container_id", &container["ContainerID"]);
         }
         common.set_each("container_label_", &task["Spec"]["ContainerSpec"]["Labels"]);
-        let its_service = self.services.get(&text(&task["ServiceID"]));
-        let its_node = self.nodes.get(&text(&task["NodeID"]));
+        let its_service = self.services.get(&to_text(&task["ServiceID"]));
+        let its_node = self.nodes.get(&to_text(&task["NodeID"]));
         its_service
             .into_iter()
-            .for_each(|found| common.extend(&service(found)));
+            .for_each(|found| common.extend(&service_labels(found)));
         its_node
             .into_iter()
-            .for_each(|found| common.extend(&node(found)));
+            .for_each(|found| common.extend(&node_labels(found)));
 
         let at = |common: &PrefixedLabels, host: &str, port: &Value| {
             let mut labels = common.clone();
             labels.set("task_port_publish_mode", &port["PublishMode"]);
-            labels.at(host, text(&port["PublishedPort"]))
+            labels.at(host, to_text(&port["PublishedPort"]))
         };
-        let host = its_node.map(address).unwrap_or_default();
-        let own = published(&status["PortStatus"]["Ports"]);
+        let host = its_node.map(node_address).unwrap_or_default();
+        let own = published_ports(&status["PortStatus"]["Ports"]);
         let mut targets: Vec<Target> = own.map(|port| at(&common, &host, port)).collect();
         let nothing = Value::Null;
         let ports = its_service.map_or(&nothing, |service| &service["Endpoint"]["Ports"]);
-        for attachment in list(&task["NetworksAttachments"]) {
+        for attachment in as_list(&task["NetworksAttachments"]) {
             let mut of_network = common.clone();
-            if let Some(network) = self.networks.get(&text(&attachment["Network"]["ID"])) {
+            if let Some(network) = self.networks.get(&to_text(&attachment["Network"]["ID"])) {
                 of_network.extend(network);
             }
-            for address in list(&attachment["Addresses"]) {
-                let (host, before) = (bare(address), targets.len());
-                targets.extend(published(ports).map(|port| at(&of_network, &host, port)));
+            for address in as_list(&attachment["Addresses"]) {
+                let host = strip_prefix_length(address);
+                let before = targets.len();
+                targets.extend(published_ports(ports).map(|port| at(&of_network, &host, port)));
                 if targets.len() == before {
                     targets.push(of_network.clone().at(&host, port));
                 }

@@ -28,7 +28,7 @@ use support::ArgumentError;
 
 use super::{
     aws::{AwsAccount, AwsClient, AwsService, AwsSession},
-    json::{PrefixedLabels, list, text},
+    json::{PrefixedLabels, as_list, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -123,33 +123,36 @@ impl Ec2Discovery {
         zones: &Zones,
     ) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
-        let (mut next, mut tokens) = (String::new(), PageTokens::default());
+        let mut next = String::new();
+        let mut tokens = PageTokens::default();
         while targets.len() <= TARGETS_MAX {
             let mut parameters = vec![("MaxResults".to_owned(), PAGE)];
-            for (at, filter) in self.filter.iter().enumerate() {
-                let filter_name = format!("Filter.{}", at + 1);
+            for (index, filter) in self.filter.iter().enumerate() {
+                let filter_name = format!("Filter.{}", index + 1);
                 parameters.push((format!("{filter_name}.Name"), &filter.name));
                 let values = filter.values.iter().enumerate();
-                parameters.extend(values.map(|(at, value)| {
-                    (format!("{filter_name}.Value.{}", at + 1), value.as_str())
+                parameters.extend(values.map(|(index, value)| {
+                    (format!("{filter_name}.Value.{}", index + 1), value.as_str())
                 }));
             }
             if !next.is_empty() {
                 parameters.push(("NextToken".to_owned(), &next));
             }
+
             let page = session.query("DescribeInstances", &parameters).await?;
             let reservations = page
                 .get("reservationSet")
                 .ok_or("the response has no list of reservations")?;
-            for reservation in list(reservations) {
-                let instances = list(&reservation["instancesSet"]).iter();
+            for reservation in as_list(reservations) {
+                let instances = as_list(&reservation["instancesSet"]).iter();
                 targets.extend(instances.filter_map(|instance| {
                     let mut labels = PrefixedLabels::new("__meta_ec2_");
                     labels.set_text("region", session.region());
                     labels.set_some("owner_id", &reservation["ownerId"]);
-                    target(labels, instance, zones, self.aws.account.port)
+                    instance_target(labels, instance, zones, self.aws.account.port)
                 }));
             }
+
             next = tokens.advance(&page["nextToken"])?.unwrap_or_default();
             if next.is_empty() {
                 break;
@@ -160,15 +163,16 @@ impl Ec2Discovery {
 
     /// Returns the zones, or an empty map if the request fails, for example for lack of permission.
     async fn zones(&self, session: &AwsSession) -> Arc<Zones> {
-        let kept = self.zones.lock().clone();
-        if let Some(kept) = kept {
-            return kept;
+        let cached = self.zones.lock().clone();
+        if let Some(cached) = cached {
+            return cached;
         }
-        let found = session.query("DescribeAvailabilityZones", &[]);
-        match found.await {
-            Ok(found) => {
-                let zones = list(&found["availabilityZoneInfo"]).iter();
-                let zones = zones.map(|zone| (text(&zone["zoneName"]), text(&zone["zoneId"])));
+        let response = session.query("DescribeAvailabilityZones", &[]);
+        match response.await {
+            Ok(response) => {
+                let zones = as_list(&response["availabilityZoneInfo"]).iter();
+                let zones =
+                    zones.map(|zone| (to_text(&zone["zoneName"]), to_text(&zone["zoneId"])));
                 let zones: Arc<Zones> = Arc::new(zones.collect());
                 *self.zones.lock() = Some(zones.clone());
                 zones
@@ -183,13 +187,14 @@ impl Ec2Discovery {
 
 /// Returns an instance's primary IPv6 addresses by interface index, and all its IPv6 addresses.
 fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
-    let (mut main, mut all) = (Vec::new(), Vec::new());
+    let mut main = Vec::new();
+    let mut all = Vec::new();
     for card in cards {
-        for address in list(&card["ipv6AddressesSet"]) {
-            let number = text(&card["attachment"]["deviceIndex"])
+        for address in as_list(&card["ipv6AddressesSet"]) {
+            let number = to_text(&card["attachment"]["deviceIndex"])
                 .parse()
                 .unwrap_or(0);
-            let text_of_address = text(&address["ipv6Address"]);
+            let text_of_address = to_text(&address["ipv6Address"]);
             if address["isPrimaryIpv6"] == "true" && number < CARDS_MAX {
                 main.resize(main.len().max(number + 1), String::new());
                 main[number].clone_from(&text_of_address);
@@ -202,21 +207,23 @@ fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
 
 /// Converts an instance to a target. Returns `None` for terminated instances, which have no
 /// address.
-fn target(
+fn instance_target(
     mut labels: PrefixedLabels,
     instance: &Value,
     zones: &Zones,
     port: u16,
 ) -> Option<Target> {
-    let cards = match &instance["vpcId"] {
+    let interfaces = match &instance["vpcId"] {
         Value::Null => &[],
-        _ => list(&instance["networkInterfaceSet"]),
+        _ => as_list(&instance["networkInterfaceSet"]),
     };
-    let (main, all) = ipv6_addresses(cards);
-    let mut any = main.iter().chain(&all);
+    let (primary, all) = ipv6_addresses(interfaces);
+    let mut any = primary.iter().chain(&all);
     let ipv6 = any.find(|address| !address.is_empty()).cloned();
-    let private = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty());
+    let private =
+        Some(to_text(&instance["privateIpAddress"])).filter(|address| !address.is_empty());
     let host = private.or_else(|| ipv6.clone())?;
+
     for (name, value) in [
         ("ami", &instance["imageId"]),
         ("architecture", &instance["architecture"]),
@@ -238,30 +245,32 @@ fn target(
     ] {
         labels.set_some(name, value);
     }
-    let zone = zones.get(&text(&instance["placement"]["availabilityZone"]));
+    let zone = zones.get(&to_text(&instance["placement"]["availabilityZone"]));
     if let Some(id) = zone {
         labels.set_text("availability_zone_id", id);
     }
     if let Some(address) = ipv6 {
         labels.set_text("default_ipv6_address", address);
     }
+
     let mut subnets: Vec<String> = Vec::new();
-    for subnet in cards.iter().map(|card| text(&card["subnetId"])) {
+    for subnet in interfaces.iter().map(|card| to_text(&card["subnetId"])) {
         if !subnet.is_empty() && !subnets.contains(&subnet) {
             subnets.push(subnet);
         }
     }
     for (name, values) in [
         ("ipv6_addresses", all),
-        ("primary_ipv6_addresses", main),
+        ("primary_ipv6_addresses", primary),
         ("subnet_id", subnets),
     ] {
         if !values.is_empty() {
             labels.set_text(name, format!(",{},", values.join(",")));
         }
     }
-    for tag in list(&instance["tagSet"]) {
-        let name = format!("tag_{}", sanitize(&text(&tag["key"])));
+
+    for tag in as_list(&instance["tagSet"]) {
+        let name = format!("tag_{}", sanitize(&to_text(&tag["key"])));
         labels.set_some(&name, &tag["value"]);
     }
     Some(labels.at(&host, port))

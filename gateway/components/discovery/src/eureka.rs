@@ -19,7 +19,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, below, fetch, text},
+    json::{PrefixedLabels, fetch_json, join_url, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -61,11 +61,11 @@ impl TargetSource for EurekaDiscovery {
     const FAILURES: &'static str = "prometheus_sd_eureka_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let place = arguments.client.at(&arguments.server);
-        let (url, client) = place.map_err(|why| format!("server {why}"))?;
+        let endpoint = arguments.client.at(&arguments.server);
+        let (url, client) = endpoint.map_err(|why| format!("server {why}"))?;
         Ok(Self {
             client: HttpClient::new(&client)?,
-            url: below(&url, "/apps", &[])?,
+            url: join_url(&url, "/apps", &[])?,
             interval: arguments.refresh_interval,
         })
     }
@@ -75,21 +75,21 @@ impl TargetSource for EurekaDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let found = fetch(&self.client, &self.url).await?;
+        let found = fetch_json(&self.client, &self.url).await?;
         if found["applications"].is_null() {
             return Err("the response has no list of applications".into());
         }
-        let apps = some(&found["applications"]["application"]);
+        let apps = one_or_many(&found["applications"]["application"]);
         let instances = apps.flat_map(|app| {
-            let instances = some(&app["instance"]);
-            instances.map(|instance| target(&app["name"], instance))
+            let instances = one_or_many(&app["instance"]);
+            instances.map(|instance| instance_target(&app["name"], instance))
         });
         Ok(instances.collect())
     }
 }
 
 /// Iterates over a single value or an array. Eureka derives its JSON from XML, so either can occur.
-fn some(value: &Value) -> impl Iterator<Item = &Value> {
+fn one_or_many(value: &Value) -> impl Iterator<Item = &Value> {
     match value {
         Value::Array(values) => values.iter(),
         Value::Null => [].iter(),
@@ -98,7 +98,7 @@ fn some(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Converts an instance to a target.
-fn target(app: &Value, instance: &Value) -> Target {
+fn instance_target(app: &Value, instance: &Value) -> Target {
     let mut labels = PrefixedLabels::new("__meta_eureka_app_");
     labels.set("name", app);
     labels.set_integer("instance_country_id", &instance["countryId"]);
@@ -115,6 +115,7 @@ fn target(app: &Value, instance: &Value) -> Target {
     ] {
         labels.set(&format!("instance_{name}"), &instance[field]);
     }
+
     for (name, field) in [("port", "port"), ("secure_port", "securePort")] {
         let port = &instance[field];
         if !port.is_null() {
@@ -122,21 +123,24 @@ fn target(app: &Value, instance: &Value) -> Target {
             labels.set(&format!("instance_{name}_enabled"), &port["@enabled"]);
         }
     }
+
     let center = &instance["dataCenterInfo"];
     if !center.is_null() {
         labels.set("instance_datacenterinfo_name", &center["name"]);
         labels.set_each("instance_datacenterinfo_metadata_", &center["metadata"]);
     }
+
     let mut metadata = instance["metadata"].clone();
     // Skip attributes such as the `@class` of an empty element.
     if let Some(fields) = metadata.as_object_mut() {
         fields.retain(|name, _| !name.starts_with('@'));
     }
     labels.set_each("instance_metadata_", &metadata);
-    let port = match text(&instance["port"]["$"]) {
+
+    let port = match to_text(&instance["port"]["$"]) {
         port if port.is_empty() => "80".to_owned(),
         port => port,
     };
-    let labels = labels.with("instance", text(&instance["instanceId"]));
-    labels.at(&text(&instance["hostName"]), port)
+    let labels = labels.with("instance", to_text(&instance["instanceId"]));
+    labels.at(&to_text(&instance["hostName"]), port)
 }

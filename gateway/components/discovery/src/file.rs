@@ -98,15 +98,15 @@ impl PathPattern {
             return Err("which does not end with .json, .yml or .yaml".into());
         }
         let known = text.split(['*', '?', '[', '{', '\\']).next();
-        let folder = match known.and_then(|known| known.rsplit_once('/')) {
+        let directory = match known.and_then(|known| known.rsplit_once('/')) {
             None => ".",
             Some(("", _)) => "/",
-            Some((folder, _)) => folder,
+            Some((directory, _)) => directory,
         };
         Ok(Self {
             path: PathBuf::from(text),
             glob: Glob::new(text)?,
-            folder: PathBuf::from(folder),
+            folder: PathBuf::from(directory),
         })
     }
 
@@ -118,8 +118,8 @@ impl PathPattern {
         }
         match std::fs::read_dir(&self.folder) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                let folder = self.folder.display();
-                return Err(format!("failed to list {folder}: {error}"));
+                let directory = self.folder.display();
+                return Err(format!("failed to list {directory}: {error}"));
             }
             _ => paths.extend(self.glob.files()),
         }
@@ -211,8 +211,8 @@ impl FileDiscovery {
     pub async fn follow(self: &Arc<Self>, event_sink: &impl TargetSink) -> Infallible {
         let interval = self.arguments.refresh_interval;
         let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
-        let watch = |folder: &Path| {
-            PathWatcher::new(&self.id, folder, ChangeDetector::FileSystem, interval)
+        let watch = |directory: &Path| {
+            PathWatcher::new(&self.id, directory, ChangeDetector::FileSystem, interval)
         };
         let mut watches: Vec<PathWatcher> = folders.into_iter().map(watch).collect();
         loop {
@@ -237,7 +237,7 @@ impl FileDiscovery {
         let is_complete = problems.is_empty();
         let mut fresh = BTreeMap::new();
         for path in &paths {
-            match read(path) {
+            match read_targets(path) {
                 Ok(targets) => {
                     fresh.insert(path.clone(), targets);
                 }
@@ -255,7 +255,7 @@ impl FileDiscovery {
 }
 
 /// Reads the targets in one file.
-fn read(path: &Path) -> Result<Vec<Target>, String> {
+fn read_targets(path: &Path) -> Result<Vec<Target>, String> {
     let failed = |why: String| format!("failed to read targets from {}: {why}", path.display());
     let file = std::fs::File::open(path).map_err(|error| failed(error.to_string()))?;
     let mut text = Vec::new();
@@ -267,10 +267,11 @@ fn read(path: &Path) -> Result<Vec<Target>, String> {
             "file is larger than {SOURCE_BYTES_MAX} bytes"
         )));
     }
-    let place = absolute(path).unwrap_or_else(|_| path.to_owned());
+
+    let absolute_path = absolute(path).unwrap_or_else(|_| path.to_owned());
     let source = SourceLabel {
         label: "__meta_filepath",
-        value: &place.to_string_lossy(),
+        value: &absolute_path.to_string_lossy(),
     };
     let targets = if is_yaml(&path.to_string_lossy()) {
         parse_yaml(&text, source)
@@ -295,13 +296,13 @@ mod tests {
 
     #[test]
     fn globs_match_like_go() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let files = ["a_1.json", "a_2.json", "b.YAML", "team/a_1.yml", "x[1].yml"];
-        std::fs::create_dir(folder.path().join("team")).unwrap();
+        std::fs::create_dir(directory.path().join("team")).unwrap();
         for file in files {
-            std::fs::write(folder.path().join(file), "").unwrap();
+            std::fs::write(directory.path().join(file), "").unwrap();
         }
-        let root = folder.path().to_str().unwrap();
+        let root = directory.path().to_str().unwrap();
         for (pattern, expected) in [
             ("a_*.json", &["a_1.json", "a_2.json"][..]),
             ("*_*.json", &["a_1.json", "a_2.json"]),
@@ -314,11 +315,11 @@ mod tests {
             let mut found = BTreeSet::new();
             let pattern = PathPattern::new(&format!("{root}/{pattern}")).unwrap();
             pattern.expand(&mut found).unwrap();
-            let expected = expected.iter().map(|name| folder.path().join(name));
+            let expected = expected.iter().map(|name| directory.path().join(name));
             assert_eq!(found, expected.collect(), "{pattern:?}");
         }
-        for (text, folder) in [("/*/x.json", "/"), ("x.json", "."), ("/a/b*/c.yml", "/a")] {
-            assert_eq!(PathPattern::new(text).unwrap().folder, Path::new(folder));
+        for (text, directory) in [("/*/x.json", "/"), ("x.json", "."), ("/a/b*/c.yml", "/a")] {
+            assert_eq!(PathPattern::new(text).unwrap().folder, Path::new(directory));
         }
         for bad in ["a.txt", "a", "yml", "[a.json"] {
             assert!(PathPattern::new(bad).is_err(), "{bad}");
@@ -327,21 +328,24 @@ mod tests {
 
     #[test]
     fn read_returns_targets_or_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("t.json");
-        assert!(read(&path).unwrap_err().contains("t.json"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("t.json");
+        assert!(read_targets(&path).unwrap_err().contains("t.json"));
         std::fs::write(&path, r#"[{"targets": ["a:1"], "labels": {"x": "y"}}]"#).unwrap();
-        let targets = read(&path).unwrap();
+        let targets = read_targets(&path).unwrap();
         assert_eq!(targets.len(), 1);
         assert_eq!(targets[0].get("__meta_filepath"), path.to_str());
         std::fs::write(&path, "{").unwrap();
         assert!(
-            read(&path)
+            read_targets(&path)
                 .unwrap_err()
                 .contains("invalid list of target groups")
         );
-        let path = folder.path().join("t.yml");
+        let path = directory.path().join("t.yml");
         std::fs::write(&path, "- targets: [a:1]\n").unwrap();
-        assert_eq!(read(&path).unwrap()[0].get("__address__"), Some("a:1"));
+        assert_eq!(
+            read_targets(&path).unwrap()[0].get("__address__"),
+            Some("a:1")
+        );
     }
 }

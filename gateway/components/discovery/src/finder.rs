@@ -30,7 +30,7 @@ pub trait TargetSink: Send + Sync {
 pub(super) struct DiscoveryState {
     refresh: Arc<DiscoveredTargets>,
     /// The last logged error, so that a repeated one is logged only once.
-    said: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
     /// Keeps this node from owning targets that only other nodes know.
     pending: Mutex<Option<PendingDiscovery>>,
     ctx: ComponentContext,
@@ -43,7 +43,7 @@ impl DiscoveryState {
         Self {
             pending: Mutex::new(pending.filter(|_| refresh.targets().is_empty())),
             refresh,
-            said: Mutex::default(),
+            last_error: Mutex::default(),
             ctx,
         }
     }
@@ -70,7 +70,7 @@ impl TargetSink for DiscoveryState {
         match problem {
             None => {
                 *self.pending.lock() = None;
-                *self.said.lock() = None;
+                *self.last_error.lock() = None;
                 let found = format!("found {count} targets");
                 self.ctx.report(Health::healthy(found));
             }
@@ -79,12 +79,12 @@ impl TargetSink for DiscoveryState {
     }
 
     fn failed(&self, message: String) {
-        let mut said = self.said.lock();
-        if said.as_ref() != Some(&message) {
+        let mut last_error = self.last_error.lock();
+        if last_error.as_ref() != Some(&message) {
             tracing::warn!(component = %self.ctx.id(), "{message}; keeping the previous targets");
-            *said = Some(message.clone());
+            *last_error = Some(message.clone());
         }
-        drop(said);
+        drop(last_error);
         self.ctx.report(Health::unhealthy(message));
     }
 }

@@ -29,7 +29,7 @@ use serde_json::Value;
 use support::ArgumentError;
 
 use crate::{
-    json::{PrefixedLabels, first_text, joined, list, text},
+    json::{PrefixedLabels, as_list, first_text, join_enclosed, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -78,8 +78,9 @@ impl Arguments {
 
     /// Returns `None` for an instance without a network interface.
     fn target(&self, instance: &Value) -> Option<Target> {
-        let interfaces = list(&instance["networkInterfaces"]);
+        let interfaces = as_list(&instance["networkInterfaces"]);
         let primary = interfaces.first()?;
+
         let mut labels = PrefixedLabels::new("__meta_gce_");
         labels.set_text("project", self.project.as_str());
         labels.set("zone", &instance["zone"]);
@@ -91,24 +92,27 @@ impl Arguments {
         labels.set("subnetwork", &primary["subnetwork"]);
         labels.set("private_ip", &primary["networkIP"]);
         labels.set_each("label_", &instance["labels"]);
+
         for interface in interfaces {
-            let name = sanitize(&text(&interface["name"]));
+            let name = sanitize(&to_text(&interface["name"]));
             labels.set(&format!("interface_ipv4_{name}"), &interface["networkIP"]);
         }
-        for item in list(&instance["metadata"]["items"]) {
+        for item in as_list(&instance["metadata"]["items"]) {
             if !item["value"].is_null() {
-                let name = sanitize(&text(&item["key"]));
+                let name = sanitize(&to_text(&item["key"]));
                 labels.set(&format!("metadata_{name}"), &item["value"]);
             }
         }
+
         let tags = &instance["tags"]["items"];
-        if !list(tags).is_empty() {
-            labels.set_text("tags", joined(tags, &self.tag_separator));
+        if !as_list(tags).is_empty() {
+            labels.set_text("tags", join_enclosed(tags, &self.tag_separator));
         }
         let access = &primary["accessConfigs"][0];
         if access["type"] == "ONE_TO_ONE_NAT" {
             labels.set("public_ip", &access["natIP"]);
         }
+
         let host = first_text([
             &primary["networkIP"],
             &primary["ipv6Address"],
@@ -143,7 +147,8 @@ impl TargetSource for GceDiscovery {
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let arguments = &self.arguments;
-        let (project, zone) = (escape(&arguments.project), escape(&arguments.zone));
+        let project = escape(&arguments.project);
+        let zone = escape(&arguments.zone);
         // As in Alloy, an unset environment variable does not fail the whole configuration.
         if project.is_empty() || zone.is_empty() {
             return Err(ArgumentError::new("project", "and zone must not be empty").into());
@@ -155,7 +160,7 @@ impl TargetSource for GceDiscovery {
         ];
         let mut targets = Vec::new();
         let add = |page: &Value| {
-            let instances = list(&page["items"]).iter();
+            let instances = as_list(&page["items"]).iter();
             targets.extend(instances.filter_map(|instance| arguments.target(instance)));
         };
         self.client

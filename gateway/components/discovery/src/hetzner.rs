@@ -27,7 +27,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, array, list, read, text},
+    json::{PrefixedLabels, as_list, parse_response, require_array, to_text},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -135,7 +135,7 @@ impl HetznerDiscovery {
             .await?;
         let names: HashMap<_, _> = networks
             .iter()
-            .map(|network| (text(&network["id"]), text(&network["name"])))
+            .map(|network| (to_text(&network["id"]), to_text(&network["name"])))
             .collect();
         Ok(servers
             .iter()
@@ -151,8 +151,8 @@ impl HetznerDiscovery {
         {
             return Ok(Vec::new());
         }
-        let servers = read(&self.api.url, &response)?;
-        let servers = array(&servers, "servers")?;
+        let servers = parse_response(&self.api.url, &response)?;
+        let servers = require_array(&servers, "servers")?;
         Ok(servers
             .iter()
             .map(|entry| robot_target(&entry["server"], self.arguments.port))
@@ -165,7 +165,9 @@ fn cloud_target(server: &Value, network_names: &HashMap<String, String>, port: u
     let location = server
         .get("location")
         .unwrap_or(&server["datacenter"]["location"]);
-    let (kind, image) = (&server["server_type"], &server["image"]);
+    let kind = &server["server_type"];
+    let image = &server["image"];
+
     let mut labels = PrefixedLabels::new("__meta_hetzner_");
     labels.set_text("role", "hcloud");
     for (name, value) in [
@@ -195,8 +197,9 @@ fn cloud_target(server: &Value, network_names: &HashMap<String, String>, port: u
         "hcloud_memory_size_gb",
         kind["memory"].as_f64().unwrap_or(0.0).trunc().to_string(),
     );
-    for network in list(&server["private_net"]) {
-        if let Some(name) = network_names.get(&text(&network["network"])) {
+
+    for network in as_list(&server["private_net"]) {
+        if let Some(name) = network_names.get(&to_text(&network["network"])) {
             labels.set(
                 &format!("hcloud_private_ipv4_{}", sanitize(name)),
                 &network["ip"],
@@ -207,6 +210,7 @@ fn cloud_target(server: &Value, network_names: &HashMap<String, String>, port: u
     for (name, _) in server["labels"].as_object().into_iter().flatten() {
         labels.set_text(&format!("hcloud_labelpresent_{}", sanitize(name)), "true");
     }
+
     let [ipv4, ipv6] = ["ipv4", "ipv6"].map(|version| {
         server["public_net"][version]["ip"]
             .as_str()
@@ -231,18 +235,18 @@ fn robot_target(server: &Value, port: u16) -> Target {
         labels.set(name, &server[field]);
     }
     for name in ["datacenter", "robot_datacenter"] {
-        labels.set_text(name, text(&server["dc"]).to_lowercase());
+        labels.set_text(name, to_text(&server["dc"]).to_lowercase());
     }
-    if let Some(subnet) = list(&server["subnet"])
+    if let Some(subnet) = as_list(&server["subnet"])
         .iter()
-        .find(|subnet| text(&subnet["ip"]).contains(':'))
+        .find(|subnet| to_text(&subnet["ip"]).contains(':'))
     {
         labels.set_text(
             "public_ipv6_network",
-            format!("{}/{}", text(&subnet["ip"]), text(&subnet["mask"])),
+            format!("{}/{}", to_text(&subnet["ip"]), to_text(&subnet["mask"])),
         );
     }
-    labels.at(&text(&server["server_ip"]), port)
+    labels.at(&to_text(&server["server_ip"]), port)
 }
 
 #[cfg(test)]

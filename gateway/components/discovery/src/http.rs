@@ -54,7 +54,7 @@ impl Arguments {
             refresh_interval,
             url,
         };
-        arguments.check().and(arguments.place().map(drop))?;
+        arguments.check().and(arguments.endpoint().map(drop))?;
         Ok(arguments)
     }
 
@@ -72,14 +72,14 @@ impl Arguments {
     /// An invalid URL is only a warning, so that an unset environment variable does not break the
     /// rest of the configuration.
     fn warnings(&self) -> Option<(&'static str, String)> {
-        let ArgumentError { argument, message } = self.place().err()?;
+        let ArgumentError { argument, message } = self.endpoint().err()?;
         Some((
             argument,
             format!("{message}; no targets are discovered until the URL is fixed"),
         ))
     }
 
-    fn place(&self) -> Result<(Uri, HttpClientArguments), ArgumentError> {
+    fn endpoint(&self) -> Result<(Uri, HttpClientArguments), ArgumentError> {
         self.client
             .at(&self.url)
             .map_err(|why| ArgumentError::new("url", why))
@@ -102,7 +102,7 @@ impl TargetSource for HttpDiscovery {
     const FAILURES: &'static str = "prometheus_sd_http_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let (url, client) = match arguments.place() {
+        let (url, client) = match arguments.endpoint() {
             Ok((url, client)) => (Ok(url), client),
             Err(error) => (Err(error), arguments.client.clone()),
         };
@@ -124,22 +124,27 @@ impl TargetSource for HttpDiscovery {
         if let Ok(value) = HeaderValue::from_str(&seconds) {
             headers.insert(INTERVAL_HEADER, value);
         }
+
         let url = self.url.as_ref().map_err(Clone::clone)?;
-        let answer = self
+        let response = self
             .client
             .get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
-        let answer = answer.await?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("{url} returned {}", answer.status()).into());
+        let response = response.await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("{url} returned {}", response.status()).into());
         }
-        let kind = answer.headers().get(header::CONTENT_TYPE);
-        let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-        if !is_json(kind) {
+
+        let content_type = response.headers().get(header::CONTENT_TYPE);
+        let content_type = content_type
+            .and_then(|content_type| content_type.to_str().ok())
+            .unwrap_or_default();
+        if !is_json(content_type) {
             return Err(format!(
-                "{url} returned the content type {kind:?}, expected application/json"
+                "{url} returned the content type {content_type:?}, expected application/json"
             )
             .into());
         }
+
         // Use the URL as configured, unless it may contain a password.
         let label = if self.arguments.url.contains('@') {
             url.to_string()
@@ -150,7 +155,7 @@ impl TargetSource for HttpDiscovery {
             label: "__meta_url",
             value: &label,
         };
-        Ok(parse_json(answer.body(), source)
+        Ok(parse_json(response.body(), source)
             .map_err(|error| format!("invalid response from {url}: {error}"))?)
     }
 }
@@ -173,8 +178,8 @@ mod tests {
             ("ftp://h", "must start with http"),
         ] {
             let text = format!("url = {url:?}");
-            let said = support::testing::warnings::<Arguments>(&text);
-            assert!(said[0].contains(why), "{said:?}");
+            let warnings = support::testing::warnings::<Arguments>(&text);
+            assert!(warnings[0].contains(why), "{warnings:?}");
             let server = HttpDiscovery::new(support::testing::decode(&text).unwrap()).unwrap();
             assert!(server.url.unwrap_err().to_string().contains(why));
         }

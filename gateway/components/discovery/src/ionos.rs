@@ -23,7 +23,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, list, strings},
+    json::{PrefixedLabels, as_list, to_strings},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -90,13 +90,13 @@ impl TargetSource for IonosDiscovery {
         let servers = self.api.list(&path, &depth, "items", &PAGINATION).await?;
         Ok(servers
             .iter()
-            .filter_map(|server| target(server, &collection, self.arguments.port))
+            .filter_map(|server| server_target(server, &collection, self.arguments.port))
             .collect())
     }
 }
 
 /// Returns `None` for a server without an IP address.
-fn target(server: &Value, collection: &str, port: u16) -> Option<Target> {
+fn server_target(server: &Value, collection: &str, port: u16) -> Option<Target> {
     let mut labels = PrefixedLabels::new("__meta_ionos_server_");
     labels.set_text("servers_id", collection);
     labels.set_pointers(
@@ -117,21 +117,23 @@ fn target(server: &Value, collection: &str, port: u16) -> Option<Target> {
             ("type", "/properties/type"),
         ],
     );
-    let mut all = Vec::new();
+
+    let mut all_ips = Vec::new();
     let mut by_name: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     // As in Prometheus, the last interface provides the target's address.
-    for nic in list(&server["entities"]["nics"]["items"]).iter().rev() {
+    for nic in as_list(&server["entities"]["nics"]["items"]).iter().rev() {
         let name = nic["properties"]["name"].as_str().unwrap_or("unnamed");
-        let ips = strings(&nic["properties"]["ips"]);
-        all.extend_from_slice(&ips);
+        let ips = to_strings(&nic["properties"]["ips"]);
+        all_ips.extend_from_slice(&ips);
         by_name.entry(name).or_default().extend(ips);
     }
     for (name, ips) in by_name {
         let name = format!("nic_ip_{}", sanitize(name));
         labels.set_text(&name, format!(",{},", ips.join(",")));
     }
-    labels.set_joined("ip", &all, ",");
-    Some(labels.at(all.first()?, port))
+
+    labels.set_joined("ip", &all_ips, ",");
+    Some(labels.at(all_ips.first()?, port))
 }
 
 #[cfg(test)]
@@ -147,7 +149,7 @@ mod tests {
             json!({ "properties": { "ips": ["10.0.0.2", "10.0.0.3"] } }),
         ];
         let server = json!({ "id": "s", "entities": { "nics": { "items": nics } } });
-        let found = target(&server, "d/servers", 80).unwrap();
+        let found = server_target(&server, "d/servers", 80).unwrap();
         assert_eq!(
             found.iter().collect::<Vec<_>>(),
             [
@@ -159,6 +161,6 @@ mod tests {
                 ("__meta_ionos_server_servers_id", "d/servers")
             ]
         );
-        assert!(target(&json!({ "id": "s" }), "d/servers", 80).is_none());
+        assert!(server_target(&json!({ "id": "s" }), "d/servers", 80).is_none());
     }
 }

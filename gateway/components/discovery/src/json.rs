@@ -31,18 +31,18 @@ const ERROR_BYTES_MAX: usize = 2048;
 ///
 /// # Errors
 /// Fails if the request fails or the response is not JSON.
-pub(super) async fn fetch(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
+pub(super) async fn fetch_json(client: &HttpClient, url: &Uri) -> Result<Value, ComponentError> {
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
     let response = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
-    read(url, &response.await?)
+    parse_response(url, &response.await?)
 }
 
 /// Parses a JSON response.
 ///
 /// # Errors
 /// Fails on an error status or invalid JSON.
-pub(super) fn read(
+pub(super) fn parse_response(
     url: &Uri,
     response: &http::Response<bytes::Bytes>,
 ) -> Result<Value, ComponentError> {
@@ -65,7 +65,7 @@ fn error_cause(body: &[u8]) -> Option<String> {
 ///
 /// # Errors
 /// Fails if the result is invalid.
-pub(super) fn below(
+pub(super) fn join_url(
     base: &Uri,
     path: &str,
     parameters: &[(&str, &str)],
@@ -81,7 +81,7 @@ pub(super) fn below(
 }
 
 /// Returns an array's elements, or none for other values.
-pub(super) fn list(value: &Value) -> &[Value] {
+pub(super) fn as_list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -90,7 +90,10 @@ pub(super) fn list(value: &Value) -> &[Value] {
 ///
 /// # Errors
 /// Fails for other values. `name` describes the elements.
-pub(super) fn array<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], ComponentError> {
+pub(super) fn require_array<'a>(
+    value: &'a Value,
+    name: &str,
+) -> Result<&'a [Value], ComponentError> {
     match value {
         Value::Array(elements) => Ok(elements),
         _ => Err(format!("the response has no list of {name}").into()),
@@ -98,17 +101,17 @@ pub(super) fn array<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], Com
 }
 
 /// Indexes objects by one of their fields.
-pub(super) fn index<'a>(objects: &'a [Value], field: &str) -> HashMap<String, &'a Value> {
-    objects.iter().map(|it| (text(&it[field]), it)).collect()
+pub(super) fn index_by<'a>(objects: &'a [Value], field: &str) -> HashMap<String, &'a Value> {
+    objects.iter().map(|it| (to_text(&it[field]), it)).collect()
 }
 
 /// Converts an array's elements to strings.
-pub(super) fn strings(values: &Value) -> Vec<String> {
-    list(values).iter().map(text).collect()
+pub(super) fn to_strings(values: &Value) -> Vec<String> {
+    as_list(values).iter().map(to_text).collect()
 }
 
 /// Converts a value to a string. Null becomes empty.
-pub(super) fn text(value: &Value) -> String {
+pub(super) fn to_text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
@@ -126,8 +129,11 @@ pub(super) fn first_text<'a>(values: impl IntoIterator<Item = &'a Value>) -> Opt
 
 /// Joins values and also surrounds them with the separator, so that a regular expression can match
 /// any of them regardless of position.
-pub(super) fn joined(values: &Value, separator: &str) -> String {
-    format!("{separator}{}{separator}", strings(values).join(separator))
+pub(super) fn join_enclosed(values: &Value, separator: &str) -> String {
+    format!(
+        "{separator}{}{separator}",
+        to_strings(values).join(separator)
+    )
 }
 
 /// Builds a target's labels, which share a prefix.
@@ -145,12 +151,12 @@ impl PrefixedLabels {
 
     /// Sets a label to a JSON value.
     pub(super) fn set(&mut self, name: &str, value: &Value) {
-        self.set_text(name, text(value));
+        self.set_text(name, to_text(value));
     }
 
     /// Sets a label unless the value is empty.
     pub(super) fn set_some(&mut self, name: &str, value: &Value) {
-        let text = text(value);
+        let text = to_text(value);
         if !text.is_empty() {
             self.set_text(name, text);
         }
@@ -166,7 +172,7 @@ impl PrefixedLabels {
         self.set_text(name, value.as_i64().unwrap_or_default().to_string());
     }
 
-    /// Sets a label in the format of [`joined`], unless there are no values.
+    /// Sets a label in the format of [`join_enclosed`], unless there are no values.
     pub(super) fn set_joined(&mut self, name: &str, values: &[String], separator: &str) {
         if !values.is_empty() {
             let values = values.join(separator);

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use serde_json::Value;
 use support::{blocks::http_client::HttpClient, response_memory};
 
-use super::json::{array, below, read};
+use super::json::{join_url, parse_response, require_array};
 
 /// Maximum pages in a list. At 100 items a page, they hold the maximum number of targets.
 const PAGES_MAX: usize = 1000;
@@ -94,16 +94,18 @@ impl JsonApi {
         field: &str,
         pagination: &Pagination,
     ) -> Result<Vec<Value>, ComponentError> {
-        let (mut items, mut page) = (Vec::new(), Value::Null);
+        let mut items = Vec::new();
+        let mut page = Value::Null;
         for number in 1..=PAGES_MAX {
             let (name, position) = (pagination.position)(number, items.len(), &page);
             let mut parameters = parameters.to_vec();
             if !position.is_empty() {
                 parameters.push((name, &position));
             }
-            let url = below(&self.url, path, &parameters)?;
+
+            let url = join_url(&self.url, path, &parameters)?;
             let response = self.send(&url).await?;
-            page = read(&url, &response)?;
+            page = parse_response(&url, &response)?;
             // For an empty list, DigitalOcean returns null, and IONOS can omit the field.
             if page
                 .get(field)
@@ -111,10 +113,13 @@ impl JsonApi {
             {
                 return Ok(items);
             }
-            let found = array(&page[field], field)?;
-            response_memory::retain(found)?;
-            items.extend_from_slice(found);
-            if found.is_empty() || !(pagination.has_next)(response.headers(), &page, items.len()) {
+
+            let page_items = require_array(&page[field], field)?;
+            response_memory::retain(page_items)?;
+            items.extend_from_slice(page_items);
+            if page_items.is_empty()
+                || !(pagination.has_next)(response.headers(), &page, items.len())
+            {
                 return Ok(items);
             }
         }

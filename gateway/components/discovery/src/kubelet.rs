@@ -19,7 +19,7 @@ use support::{
 };
 
 use super::{
-    json::{below, fetch},
+    json::{fetch_json, join_url},
     kubernetes::of_pod,
     source::{PollingDiscovery, TargetSource},
 };
@@ -49,8 +49,8 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
-        let place = self.client.at(&self.url);
-        place
+        let endpoint = self.client.at(&self.url);
+        endpoint
             .map(drop)
             .map_err(|why| ArgumentError::new("url", why))
     }
@@ -77,11 +77,11 @@ impl TargetSource for KubeletDiscovery {
     const FAILURES: &'static str = "prometheus_sd_kubelet_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let place = arguments.client.at(&arguments.url);
-        let (url, client) = place.map_err(|why| format!("url {why}"))?;
+        let endpoint = arguments.client.at(&arguments.url);
+        let (url, client) = endpoint.map_err(|why| format!("url {why}"))?;
         Ok(Self {
             client: HttpClient::new(&client)?,
-            url: below(&url, "/pods", &[])?,
+            url: join_url(&url, "/pods", &[])?,
             arguments,
         })
     }
@@ -91,7 +91,7 @@ impl TargetSource for KubeletDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let found = fetch(&self.client, &self.url).await?;
+        let found = fetch_json(&self.client, &self.url).await?;
         let found: PodList = serde_json::from_value(found).map_err(|error| {
             format!(
                 "response from {} is not a valid pod list: {error}",

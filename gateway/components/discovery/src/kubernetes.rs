@@ -117,7 +117,8 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
-        let (role, attached) = (self.role.as_str(), &self.attach_metadata);
+        let role = self.role.as_str();
+        let attached = &self.attach_metadata;
         let attached = [
             ("node", self.role.has_nodes(), attached.node),
             (
@@ -126,17 +127,18 @@ impl Arguments {
                 attached.namespace,
             ),
         ];
-        let idle = attached
+        let unused_metadata = attached
             .into_iter()
             .filter(|(_, works, is_set)| *is_set && !works);
-        let idle = idle.map(|(name, ..)| {
+        let unused_metadata = unused_metadata.map(|(name, ..)| {
             let why = format!("sets {name}, which has no effect for the role {role:?}");
             ("attach_metadata", why)
         });
+
         let selectors = self.selectors.iter().enumerate();
-        let passed_by = selectors.filter_map(|(at, selector)| {
+        let unused_selectors = selectors.filter_map(|(index, selector)| {
             let role = selector.role;
-            let mut later = self.selectors[at + 1..].iter();
+            let mut later = self.selectors[index + 1..].iter();
             let why = if later.any(|later| later.role == role) {
                 "which is overridden by a later block; merge them"
             } else if self.watches_role(role) {
@@ -151,7 +153,8 @@ impl Arguments {
                 format!("for the role {:?}, {why}", role.as_str()),
             ))
         });
-        idle.chain(passed_by).collect()
+
+        unused_metadata.chain(unused_selectors).collect()
     }
 
     /// Whether objects of this kind are watched.
@@ -202,13 +205,13 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let events = |kind| self.events(kind);
-        let meters = WatchMetrics {
+        let metrics = WatchMetrics {
             failures: self.failures.clone(),
             events: &events,
         };
         tokio::select! {
             () = stop.cancelled() => Ok(()),
-            ended = self.search.follow(&self.finder, meters) => Err(ended.into()),
+            ended = self.search.follow(&self.finder, metrics) => Err(ended.into()),
         }
     }
 }
@@ -251,22 +254,28 @@ mod tests {
 
     #[test]
     fn ineffective_arguments_cause_warnings() {
-        let said = |text: &str| warnings::<Arguments>(text).join("\n");
-        assert_eq!(said("role = \"pod\"\nselectors { role = \"pod\" }"), "");
+        let warnings_for = |text: &str| warnings::<Arguments>(text).join("\n");
+        assert_eq!(
+            warnings_for("role = \"pod\"\nselectors { role = \"pod\" }"),
+            ""
+        );
         let of_client = "role = \"node\"\nbearer_token_file = \"/t\"";
         let why = "bearer_token_file has no effect without api_server: the pod's service account is \
              used";
-        assert_eq!(said(of_client), why);
-        assert_eq!(said(&format!("api_server = \"http://a\"\n{of_client}")), "");
+        assert_eq!(warnings_for(of_client), why);
+        assert_eq!(
+            warnings_for(&format!("api_server = \"http://a\"\n{of_client}")),
+            ""
+        );
         let selectors = "role = \"pod\"\nselectors { role = \"node\" }\nselectors { role = \"pod\" }\n\
                          selectors { role = \"pod\" }\nselectors { role = \"service\" }";
         let expected = "selectors for the role \"node\", which has no effect without attach_metadata { \
              node = true }\nselectors for the role \"pod\", which is overridden by a later \
              block; merge them\nselectors for the role \"service\", which has no effect: this \
              component does not watch that role";
-        assert_eq!(said(selectors), expected);
+        assert_eq!(warnings_for(selectors), expected);
         let attached = "role = \"service\"\nattach_metadata { node = true }";
         let why = "attach_metadata sets node, which has no effect for the role \"service\"";
-        assert_eq!(said(attached), why);
+        assert_eq!(warnings_for(attached), why);
     }
 }

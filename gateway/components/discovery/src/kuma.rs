@@ -25,7 +25,7 @@ use syntax::stdlib::{Environment, System};
 use tokio::sync::Mutex;
 
 use super::{
-    json::{PrefixedLabels, below, list, read, text},
+    json::{PrefixedLabels, as_list, join_url, parse_response, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -95,7 +95,7 @@ impl TargetSource for KumaDiscovery {
         let path = "/v3/discovery:monitoringassignments";
         let client_id = arguments.client_id.clone().or_else(|| System.hostname());
         Ok(Self {
-            url: below(&url, path, &[("fetch-timeout", timeout.as_str())])?,
+            url: join_url(&url, path, &[("fetch-timeout", timeout.as_str())])?,
             client: HttpClient::new(&client)?,
             client_id: client_id.unwrap_or_else(|| "corten".to_owned()),
             latest: Mutex::default(),
@@ -128,7 +128,7 @@ impl TargetSource for KumaDiscovery {
             .await?;
         *latest = match response.status() {
             StatusCode::NOT_MODIFIED if !previous.version.is_empty() => previous,
-            _ => assignments(&read(&self.url, &response)?)?,
+            _ => parse_assignments(&parse_response(&self.url, &response)?)?,
         };
         Ok(latest.targets.clone())
     }
@@ -139,36 +139,36 @@ impl TargetSource for KumaDiscovery {
     }
 }
 
-fn assignments(response: &Value) -> Result<Assignments, ComponentError> {
-    let kind = field(response, "typeUrl", "type_url");
+fn parse_assignments(response: &Value) -> Result<Assignments, ComponentError> {
+    let kind = read_field(response, "typeUrl", "type_url");
     if kind != RESOURCE_TYPE {
         return Err(format!("invalid resource type {kind:?}: expected {RESOURCE_TYPE}").into());
     }
     let mut targets = Vec::new();
-    for assignment in list(&response["resources"]) {
-        for proxy in list(&assignment["targets"]) {
+    for assignment in as_list(&response["resources"]) {
+        for proxy in as_list(&assignment["targets"]) {
             let mut labels = PrefixedLabels::new("__meta_kuma_");
             labels.set_each("label_", &proxy["labels"]);
             labels.set_each("label_", &assignment["labels"]);
             labels.set("mesh", &assignment["mesh"]);
             labels.set("service", &assignment["service"]);
             labels.set("dataplane", &proxy["name"]);
-            let path = field(proxy, "metricsPath", "metrics_path");
+            let path = read_field(proxy, "metricsPath", "metrics_path");
             let labels = labels
-                .with("instance", text(&proxy["name"]))
-                .with("__scheme__", text(&proxy["scheme"]))
+                .with("instance", to_text(&proxy["name"]))
+                .with("__scheme__", to_text(&proxy["scheme"]))
                 .with("__metrics_path__", path);
-            targets.push(labels.into_target(text(&proxy["address"])));
+            targets.push(labels.into_target(to_text(&proxy["address"])));
         }
     }
     Ok(Assignments {
-        version: field(response, "versionInfo", "version_info"),
-        nonce: text(&response["nonce"]),
+        version: read_field(response, "versionInfo", "version_info"),
+        nonce: to_text(&response["nonce"]),
         targets,
     })
 }
 
 /// Protobuf's JSON encoding allows two spellings of a field name.
-fn field(message: &Value, camel_case: &str, snake_case: &str) -> String {
-    text(message.get(camel_case).unwrap_or(&message[snake_case]))
+fn read_field(message: &Value, camel_case: &str, snake_case: &str) -> String {
+    to_text(message.get(camel_case).unwrap_or(&message[snake_case]))
 }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::{
     aws::{AwsAccount, AwsClient, AwsService, AwsSession},
-    json::{PrefixedLabels, joined, list, text},
+    json::{PrefixedLabels, as_list, join_enclosed, to_text},
     source::{PollingDiscovery, TargetSource},
 };
 
@@ -66,14 +66,15 @@ impl TargetSource for LightsailDiscovery {
 impl LightsailDiscovery {
     async fn instances(&self, session: &AwsSession) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
-        let (mut request, mut tokens) = (json!({}), PageTokens::default());
+        let mut request = json!({});
+        let mut tokens = PageTokens::default();
         while targets.len() <= TARGETS_MAX {
             let page = session.call("GetInstances", &request).await?;
-            let instances = list(&page["instances"]).iter();
+            let instances = as_list(&page["instances"]).iter();
             targets.extend(instances.filter_map(|instance| {
                 let mut labels = PrefixedLabels::new("__meta_lightsail_");
                 labels.set_text("region", session.region());
-                target(labels, instance, self.0.account.port)
+                instance_target(labels, instance, self.0.account.port)
             }));
             match tokens.advance(&page["nextPageToken"])? {
                 None => break,
@@ -85,8 +86,9 @@ impl LightsailDiscovery {
 }
 
 /// Converts an instance to a target. Returns `None` if it has no address.
-fn target(mut labels: PrefixedLabels, instance: &Value, port: u16) -> Option<Target> {
-    let host = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty())?;
+fn instance_target(mut labels: PrefixedLabels, instance: &Value, port: u16) -> Option<Target> {
+    let host =
+        Some(to_text(&instance["privateIpAddress"])).filter(|address| !address.is_empty())?;
     for (name, value) in [
         (
             "availability_zone",
@@ -102,11 +104,14 @@ fn target(mut labels: PrefixedLabels, instance: &Value, port: u16) -> Option<Tar
     ] {
         labels.set_some(name, value);
     }
-    if !list(&instance["ipv6Addresses"]).is_empty() {
-        labels.set_text("ipv6_addresses", joined(&instance["ipv6Addresses"], ","));
+    if !as_list(&instance["ipv6Addresses"]).is_empty() {
+        labels.set_text(
+            "ipv6_addresses",
+            join_enclosed(&instance["ipv6Addresses"], ","),
+        );
     }
-    for tag in list(&instance["tags"]) {
-        let name = format!("tag_{}", sanitize(&text(&tag["key"])));
+    for tag in as_list(&instance["tags"]) {
+        let name = format!("tag_{}", sanitize(&to_text(&tag["key"])));
         labels.set_some(&name, &tag["value"]);
     }
     Some(labels.at(&host, port))

@@ -20,7 +20,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, index, list, strings, text},
+    json::{PrefixedLabels, as_list, index_by, to_strings, to_text},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -102,13 +102,15 @@ impl LinodeDiscovery {
 
 impl Arguments {
     fn targets(&self, instances: &[Value], addresses: &[Value], ranges: &[Value]) -> Vec<Target> {
-        let addresses = index(addresses, "address");
+        let addresses = index_by(addresses, "address");
         let mut routes: HashMap<String, Vec<String>> = HashMap::new();
         for range in ranges {
-            let routed = routes.entry(text(&range["route_target"])).or_default();
-            routed.push(format!("{}/{}", text(&range["range"]), range["prefix"]));
+            let routed = routes.entry(to_text(&range["route_target"])).or_default();
+            routed.push(format!("{}/{}", to_text(&range["range"]), range["prefix"]));
         }
-        let instances = instances.iter().filter(|it| !list(&it["ipv4"]).is_empty());
+        let instances = instances
+            .iter()
+            .filter(|it| !as_list(&it["ipv4"]).is_empty());
         instances
             .map(|instance| self.target(instance, &addresses, &routes))
             .collect()
@@ -121,8 +123,10 @@ impl Arguments {
         routes: &HashMap<String, Vec<String>>,
     ) -> Target {
         let mut labels = instance_labels(instance);
-        let (mut public, mut private, mut extra) = (&Value::Null, &Value::Null, Vec::new());
-        for ip in strings(&instance["ipv4"]) {
+        let mut public = &Value::Null;
+        let mut private = &Value::Null;
+        let mut extra = Vec::new();
+        for ip in to_strings(&instance["ipv4"]) {
             match addresses.get(&ip).copied() {
                 Some(address) if address["public"] == true && public.is_null() => public = address,
                 Some(address) if address["public"] != true && private.is_null() => {
@@ -132,6 +136,7 @@ impl Arguments {
                 None => {}
             }
         }
+
         let slaac = instance["ipv6"]
             .as_str()
             .and_then(|ip| ip.split('/').next());
@@ -145,12 +150,13 @@ impl Arguments {
             let rdns = address["rdns"].as_str().filter(|rdns| *rdns != "null");
             labels.set_text(&format!("{name}_rdns"), rdns.unwrap_or_default());
         }
-        labels.set_joined("tags", &strings(&instance["tags"]), &self.tag_separator);
+
+        labels.set_joined("tags", &to_strings(&instance["tags"]), &self.tag_separator);
         labels.set_joined("extra_ips", &extra, &self.tag_separator);
         if let Some(ranges) = slaac.and_then(|ip| routes.get(ip)) {
             labels.set_joined("ipv6_ranges", ranges, &self.tag_separator);
         }
-        labels.at(&text(&public["address"]), self.port)
+        labels.at(&to_text(&public["address"]), self.port)
     }
 }
 

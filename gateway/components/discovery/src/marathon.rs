@@ -25,7 +25,7 @@ use support::{
 use syntax::Secret;
 
 use super::{
-    json::{PrefixedLabels, array, below, list, read, text},
+    json::{PrefixedLabels, as_list, join_url, parse_response, require_array, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -57,8 +57,8 @@ impl Arguments {
             return Err(ArgumentError::new("servers", "must not be empty"));
         }
         for server in &self.servers {
-            let place = self.client.at(server);
-            place.map_err(|why| {
+            let endpoint = self.client.at(server);
+            endpoint.map_err(|why| {
                 ArgumentError::new("servers", format!("contains an entry that {why}"))
             })?;
         }
@@ -99,7 +99,7 @@ impl TargetSource for MarathonDiscovery {
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let server = |text: &String| {
             let (url, client) = arguments.client.at(text)?;
-            let url = below(&url, "/v2/apps/", &[("embed", "apps.tasks")])?;
+            let url = join_url(&url, "/v2/apps/", &[("embed", "apps.tasks")])?;
             Ok::<_, ComponentError>((url, HttpClient::new(&client)?))
         };
         let servers = arguments
@@ -119,14 +119,14 @@ impl TargetSource for MarathonDiscovery {
             .servers
             .choose(&mut rand::rng())
             .ok_or("no servers are configured")?;
-        let private = self.authorization().await?;
+        let auth_headers = self.authorization().await?;
         let mut request = Request::new(Bytes::new());
         *request.uri_mut() = url.clone();
-        let answer = client.deliver(request, &private, Duration::MAX, SOURCE_BYTES_MAX);
-        let found = read(url, &answer.await?)?;
-        Ok(array(&found["apps"], "applications")?
+        let response = client.deliver(request, &auth_headers, Duration::MAX, SOURCE_BYTES_MAX);
+        let document = parse_response(url, &response.await?)?;
+        Ok(require_array(&document["apps"], "applications")?
             .iter()
-            .flat_map(targets)
+            .flat_map(app_targets)
             .collect())
     }
 }
@@ -155,7 +155,7 @@ impl MarathonDiscovery {
 
 /// Returns an application's ports with their labels, and the label prefix. A port of 0 is resolved
 /// per task.
-fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'static str) {
+fn app_ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'static str) {
     let container = &app["container"];
     // Before Marathon 1.5, port mappings were nested under `docker`.
     let mappings = [
@@ -164,21 +164,23 @@ fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'stat
     ];
     let mappings = mappings
         .into_iter()
-        .find(|mappings| !list(mappings).is_empty());
+        .find(|mappings| !as_list(mappings).is_empty());
     let number = |value: &Value| value.as_u64().unwrap_or_default();
+
     if let Some(mappings) = mappings {
         let name = if is_container_network {
             "containerPort"
         } else {
             "hostPort"
         };
-        let ports = list(mappings).iter();
+        let ports = as_list(mappings).iter();
         let ports = ports.map(|port| (number(&port[name]), &port["labels"]));
         return (ports.collect(), "port_mapping_label_");
     }
+
     // Without `requirePorts`, the port is a service port, not the one that tasks listen on.
     let is_required = app["requirePorts"] == true;
-    let ports = list(&app["portDefinitions"]).iter();
+    let ports = as_list(&app["portDefinitions"]).iter();
     let ports = ports.map(|port| {
         let number = if is_required {
             number(&port["port"])
@@ -191,39 +193,44 @@ fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'stat
 }
 
 /// Returns one target per task and port.
-fn targets(app: &Value) -> Vec<Target> {
+fn app_targets(app: &Value) -> Vec<Target> {
     let mut common = PrefixedLabels::new("__meta_marathon_");
     common.set("app", &app["id"]);
     common.set("image", &app["container"]["docker"]["image"]);
     common.set_each("app_label_", &app["labels"]);
+
     let is_container_network = app["networks"][0]["mode"] == "container";
-    let (ports, label) = ports(app, is_container_network);
+    let (ports, label) = app_ports(app, is_container_network);
     let mut targets = Vec::new();
-    for task in list(&app["tasks"]) {
-        let own: Vec<u64> = list(&task["ports"])
+    for task in as_list(&app["tasks"]) {
+        let task_ports: Vec<u64> = as_list(&task["ports"])
             .iter()
             .filter_map(Value::as_u64)
             .collect();
         let ports = if ports.is_empty() {
-            own.iter().map(|port| (*port, &Value::Null)).collect()
+            task_ports
+                .iter()
+                .map(|port| (*port, &Value::Null))
+                .collect()
         } else {
             ports.clone()
         };
-        let address = text(&task["ipAddresses"][0]["ipAddress"]);
+        let address = to_text(&task["ipAddresses"][0]["ipAddress"]);
         let host = if is_container_network && !address.is_empty() {
             address
         } else {
-            text(&task["host"])
+            to_text(&task["host"])
         };
-        for (index, (port, its)) in ports.iter().enumerate() {
+
+        for (index, (port, port_labels)) in ports.iter().enumerate() {
             let port = match port {
-                0 if own.len() == ports.len() => own[index],
+                0 if task_ports.len() == ports.len() => task_ports[index],
                 port => *port,
             };
             let mut labels = common.clone();
             labels.set("task", &task["id"]);
             labels.set_text("port_index", index.to_string());
-            labels.set_each(label, its);
+            labels.set_each(label, port_labels);
             targets.push(labels.at(&host, port));
         }
     }

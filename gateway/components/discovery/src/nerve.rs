@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{
     json::PrefixedLabels,
     source::PollingDiscovery,
-    zookeeper::{MemberFormat, ZooKeeperDiscovery, field},
+    zookeeper::{MemberFormat, ZooKeeperDiscovery, member_field},
 };
 
 /// The `discovery.nerve` component.
@@ -29,8 +29,9 @@ impl MemberFormat for NerveFormat {
     fn target(path: &str, member: &Value) -> Option<Target> {
         let mut labels = PrefixedLabels::new("__meta_nerve_");
         labels.set_text("path", path);
-        labels.set("endpoint_name", field(member, "name"));
-        let (host, port) = (field(member, "host"), field(member, "port"));
+        labels.set("endpoint_name", member_field(member, "name"));
+        let host = member_field(member, "host");
+        let port = member_field(member, "port");
         labels.set("endpoint_host", host);
         labels.set("endpoint_port", port);
         Some(labels.at(host.as_str()?, port.as_u64()?))

@@ -17,7 +17,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, array, below, fetch, joined, list, text},
+    json::{PrefixedLabels, as_list, fetch_json, join_enclosed, join_url, require_array, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -71,8 +71,8 @@ impl TargetSource for NomadDiscovery {
     const FAILURES: &'static str = "prometheus_sd_nomad_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let place = arguments.client.at(&arguments.server);
-        let (url, client) = place.map_err(|why| format!("server {why}"))?;
+        let endpoint = arguments.client.at(&arguments.server);
+        let (url, client) = endpoint.map_err(|why| format!("server {why}"))?;
         Ok(Self {
             client: HttpClient::new(&client)?,
             arguments,
@@ -89,10 +89,10 @@ impl TargetSource for NomadDiscovery {
         let found = self
             .query("/v1/services", &self.arguments.namespace)
             .await?;
-        for space in list(&found) {
-            let namespace = text(&space["Namespace"]);
-            for service in list(&space["Services"]) {
-                let name = text(&service["ServiceName"]);
+        for space in as_list(&found) {
+            let namespace = to_text(&space["Namespace"]);
+            for service in as_list(&space["Services"]) {
+                let name = to_text(&service["ServiceName"]);
                 let name = percent_encoding::utf8_percent_encode(
                     &name,
                     percent_encoding::NON_ALPHANUMERIC,
@@ -101,7 +101,7 @@ impl TargetSource for NomadDiscovery {
                     .query(&format!("/v1/service/{name}"), &namespace)
                     .await?;
                 targets.extend(
-                    list(&instances)
+                    as_list(&instances)
                         .iter()
                         .map(|instance| self.target(instance)),
                 );
@@ -120,11 +120,11 @@ impl NomadDiscovery {
         if self.arguments.allow_stale {
             parameters.push(("stale", ""));
         }
-        let url = below(&self.url, path, &parameters)?;
-        let response = fetch(&self.client, &url).await?;
+        let url = join_url(&self.url, path, &parameters)?;
+        let response = fetch_json(&self.client, &url).await?;
         // Go encodes some empty lists as null.
         if !response.is_null() {
-            array(&response, "services")?;
+            require_array(&response, "services")?;
         }
         Ok(response)
     }
@@ -144,9 +144,9 @@ impl NomadDiscovery {
             labels.set(name, &instance[field]);
         }
         let tags = &instance["Tags"];
-        if !list(tags).is_empty() {
-            labels.set_text("tags", joined(tags, &self.arguments.tag_separator));
+        if !as_list(tags).is_empty() {
+            labels.set_text("tags", join_enclosed(tags, &self.arguments.tag_separator));
         }
-        labels.at(&text(&instance["Address"]), text(&instance["Port"]))
+        labels.at(&to_text(&instance["Address"]), to_text(&instance["Port"]))
     }
 }

@@ -37,7 +37,7 @@ use support::{
 use self::{identity::OciIdentity, session::OciSession};
 use super::{
     credentials::TokenCache,
-    json::{PrefixedLabels, first_text, strings, text},
+    json::{PrefixedLabels, first_text, to_strings, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -151,6 +151,7 @@ impl OciDiscovery {
         if compartments.is_empty() {
             compartments = session.compartments().await?;
         }
+
         let mut targets = Vec::new();
         for compartment in &compartments {
             let filter = [("compartmentId", compartment.as_str())];
@@ -158,22 +159,28 @@ impl OciDiscovery {
             if instances.is_empty() {
                 continue;
             }
+
             let mut attached: HashMap<String, Vec<String>> = HashMap::new();
             for attachment in session.list("iaas", "vnicAttachments", &filter).await? {
                 if attachment["lifecycleState"] == "ATTACHED" {
-                    let ids = attached.entry(text(&attachment["instanceId"])).or_default();
+                    let ids = attached
+                        .entry(to_text(&attachment["instanceId"]))
+                        .or_default();
                     ids.extend(attachment["vnicId"].as_str().map(str::to_owned));
                 }
             }
+
             for instances in instances.chunks(REQUESTS_IN_FLIGHT) {
                 let mut requests = Vec::new();
                 for instance in instances {
-                    let ids = attached.remove(&text(&instance["id"])).unwrap_or_default();
+                    let ids = attached
+                        .remove(&to_text(&instance["id"]))
+                        .unwrap_or_default();
                     requests.push(session.primary_vnic(ids));
                 }
                 let vnics = try_join_all(requests).await?;
                 for (instance, vnic) in instances.iter().zip(&vnics) {
-                    targets.extend(target(
+                    targets.extend(instance_target(
                         instance,
                         vnic,
                         &session.tenancy,
@@ -186,9 +193,9 @@ impl OciDiscovery {
     }
 }
 
-fn target(instance: &Value, vnic: &Value, tenancy: &str, port: u16) -> Option<Target> {
+fn instance_target(instance: &Value, vnic: &Value, tenancy: &str, port: u16) -> Option<Target> {
     // Their order changes between responses.
-    let mut ipv6 = strings(&vnic["ipv6Addresses"]);
+    let mut ipv6 = to_strings(&vnic["ipv6Addresses"]);
     ipv6.sort();
     let host =
         first_text([&vnic["privateIp"], &vnic["publicIp"]]).or(ipv6.first().map(String::as_str))?;
@@ -220,7 +227,7 @@ mod tests {
     #[test]
     fn ipv6_only_instance_has_a_stable_address_and_scalar_tags() {
         let instance = json!({"definedTags": {"a-b": {"n": 7, "list": [1]}}});
-        let found = target(
+        let found = instance_target(
             &instance,
             &json!({"ipv6Addresses": ["::2", "::1"]}),
             "t",
@@ -230,6 +237,6 @@ mod tests {
         assert_eq!(found.get("__address__"), Some("[::1]:80"));
         assert_eq!(found.get("__meta_oci_defined_tag_a_b_n"), Some("7"));
         assert_eq!(found.get("__meta_oci_defined_tag_a_b_list"), None);
-        assert!(target(&instance, &Value::Null, "t", 80).is_none());
+        assert!(instance_target(&instance, &Value::Null, "t", 80).is_none());
     }
 }

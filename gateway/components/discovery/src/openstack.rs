@@ -33,7 +33,7 @@ use support::{
 
 use self::{credentials::KeystoneCredentials, session::OpenStackSession};
 use super::{
-    json::{PrefixedLabels, list, text},
+    json::{PrefixedLabels, as_list, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -134,6 +134,7 @@ impl TargetSource for OpenStackDiscovery {
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let session = OpenStackSession::open(&self.arguments, &self.client).await?;
         let port = self.arguments.port;
+
         match self.arguments.role {
             OpenStackRole::Hypervisor => {
                 let hosts = session
@@ -157,13 +158,14 @@ impl TargetSource for OpenStackDiscovery {
                 let floating = session
                     .list("network", "/v2.0/floatingips", "floatingips")
                     .await?;
+
                 Ok(instance_targets(
                     &servers,
                     &floating_ips(&ports, &floating),
                     port,
                 ))
             }
-            OpenStackRole::Loadbalancer => loadbalancer::targets(&session).await,
+            OpenStackRole::Loadbalancer => loadbalancer::list_targets(&session).await,
         }
     }
 }
@@ -180,7 +182,7 @@ fn hypervisor_target(host: &Value, port: u16) -> Target {
     ] {
         labels.set(field.trim_start_matches("hypervisor_"), &host[field]);
     }
-    labels.at(&text(&host["host_ip"]), port)
+    labels.at(&to_text(&host["host_ip"]), port)
 }
 
 /// Floating IP addresses by instance ID and fixed address.
@@ -189,13 +191,13 @@ type FloatingIps = HashMap<(String, String), String>;
 fn floating_ips(ports: &[Value], floating: &[Value]) -> FloatingIps {
     let devices: HashMap<_, _> = ports
         .iter()
-        .map(|port| (text(&port["id"]), &port["device_id"]))
+        .map(|port| (to_text(&port["id"]), &port["device_id"]))
         .collect();
     let attached = floating.iter().filter_map(|ip| {
         let device = *devices.get(ip["port_id"].as_str()?)?;
         Some((
-            (text(device), text(&ip["fixed_ip_address"])),
-            text(&ip["floating_ip_address"]),
+            (to_text(device), to_text(&ip["fixed_ip_address"])),
+            to_text(&ip["floating_ip_address"]),
         ))
     });
     attached.collect()
@@ -206,14 +208,14 @@ fn instance_targets(servers: &[Value], floating: &FloatingIps, port: u16) -> Vec
     let mut targets = Vec::new();
     for server in servers {
         for (pool, addresses) in server["addresses"].as_object().into_iter().flatten() {
-            let hosts = list(addresses)
+            let hosts = as_list(addresses)
                 .iter()
                 .filter_map(|address| address["addr"].as_str());
             for host in hosts.filter(|host| !public.contains(host)) {
                 let mut labels = instance_labels(server);
                 labels.set_text("address_pool", pool);
                 labels.set_text("private_ip", host);
-                if let Some(address) = floating.get(&(text(&server["id"]), host.to_owned())) {
+                if let Some(address) = floating.get(&(to_text(&server["id"]), host.to_owned())) {
                     labels.set_text("public_ip", address);
                 }
                 targets.push(labels.at(host, port));

@@ -31,8 +31,8 @@ use support::{
 use syntax::Secret;
 
 use super::{
-    credentials::{exposed, read_secret},
-    json::{PrefixedLabels, array, first_text, list, read, text},
+    credentials::{expose_or_empty, read_secret},
+    json::{PrefixedLabels, as_list, first_text, parse_response, require_array, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -78,7 +78,7 @@ impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         require::not_empty("access_key", &self.access_key)?;
         require::not_empty("region", &self.region)?;
-        require::one_secret_key(exposed(&self.secret_key), &self.secret_key_file)?;
+        require::one_secret_key(expose_or_empty(&self.secret_key), &self.secret_key_file)?;
         require::no_http_credentials(&self.client, "access_key")?;
         self.url()?;
         require::positive("refresh_interval", self.refresh_interval)
@@ -101,9 +101,9 @@ impl Arguments {
         let mut labels = PrefixedLabels::new("__meta_outscale_vm_");
         labels.set_text("region", self.region.as_str());
         labels.set_pointers(machine, LABELS);
-        for tag in list(&machine["Tags"]) {
+        for tag in as_list(&machine["Tags"]) {
             labels.set_some(
-                &format!("tag_{}", sanitize(&text(&tag["Key"]))),
+                &format!("tag_{}", sanitize(&to_text(&tag["Key"]))),
                 &tag["Value"],
             );
         }
@@ -137,13 +137,15 @@ impl TargetSource for OutscaleDiscovery {
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let endpoint = self.endpoint().await?;
         let headers = [("content-type", "application/json")];
-        let (mut targets, mut tokens, mut request) = (Vec::new(), PageTokens::default(), json!({}));
+        let mut targets = Vec::new();
+        let mut tokens = PageTokens::default();
+        let mut request = json!({});
         while targets.len() <= TARGETS_MAX {
             let response = endpoint
                 .send("POST", &endpoint.url, &headers, request.to_string().into())
                 .await?;
-            let page = read(&endpoint.url, &response)?;
-            for machine in array(&page["Vms"], "virtual machines")? {
+            let page = parse_response(&endpoint.url, &response)?;
+            for machine in require_array(&page["Vms"], "virtual machines")? {
                 targets.extend(self.arguments.target(machine));
             }
             match tokens.advance(&page["NextPageToken"])? {
@@ -158,7 +160,7 @@ impl TargetSource for OutscaleDiscovery {
 impl OutscaleDiscovery {
     async fn endpoint(&self) -> Result<AwsEndpoint, ComponentError> {
         let arguments = &self.arguments;
-        let inline = exposed(&arguments.secret_key);
+        let inline = expose_or_empty(&arguments.secret_key);
         let secret = read_secret(inline, "secret_key_file", &arguments.secret_key_file).await?;
         // Without a secret, the signer would fall back to AWS credentials.
         require::not_empty("secret_key_file", &secret)?;

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use url::form_urlencoded::byte_serialize;
 
 use super::{
-    json::{array, below, read, text},
+    json::{join_url, parse_response, require_array, to_text},
     json_api::JsonApi,
     require,
     source::{PollingDiscovery, TargetSource},
@@ -101,7 +101,8 @@ impl Arguments {
     }
 
     fn signature(&self, url: &Uri, timestamp: u64) -> String {
-        let (secret, consumer) = (self.application_secret.expose(), self.consumer_key.expose());
+        let secret = self.application_secret.expose();
+        let consumer = self.consumer_key.expose();
         let digest = Sha1::digest(format!("{secret}+{consumer}+GET+{url}++{timestamp}"));
         format!("$1${digest:x}")
     }
@@ -149,12 +150,12 @@ impl TargetSource for OvhDiscovery {
             OvhService::Vps => "/vps",
         };
         let (api, url) = self.sign(path, clock)?;
-        let names = read(&url, &api.send(&url).await?)?;
+        let names = parse_response(&url, &api.send(&url).await?)?;
         let mut targets = Vec::new();
-        for names in array(&names, "servers")?.chunks(REQUESTS_IN_FLIGHT) {
+        for names in require_array(&names, "servers")?.chunks(REQUESTS_IN_FLIGHT) {
             let mut requests = Vec::new();
             for name in names {
-                let name: String = byte_serialize(text(name).as_bytes()).collect();
+                let name: String = byte_serialize(to_text(name).as_bytes()).collect();
                 requests.push(self.target(format!("{path}/{name}"), clock));
             }
             targets.extend(try_join_all(requests).await?.into_iter().flatten());
@@ -165,8 +166,8 @@ impl TargetSource for OvhDiscovery {
 
 impl OvhDiscovery {
     async fn clock(&self) -> Result<ApiClock, ComponentError> {
-        let url = below(&self.api.url, "/auth/time", &[])?;
-        let seconds = read(&url, &self.api.send(&url).await?)?.as_u64();
+        let url = join_url(&self.api.url, "/auth/time", &[])?;
+        let seconds = parse_response(&url, &self.api.send(&url).await?)?.as_u64();
         Ok(ApiClock {
             seconds: seconds.ok_or_else(|| format!("{url} did not return a timestamp"))?,
             read_at: Instant::now(),
@@ -175,7 +176,7 @@ impl OvhDiscovery {
 
     /// Returns the URL of a path, and a client with the signature for it.
     fn sign(&self, path: &str, clock: ApiClock) -> Result<(JsonApi, Uri), ComponentError> {
-        let url = below(&self.api.url, path, &[])?;
+        let url = join_url(&self.api.url, path, &[])?;
         let elapsed = clock.read_at.elapsed().as_secs();
         let now = clock.seconds.saturating_add(elapsed);
         let api = self
@@ -196,7 +197,7 @@ impl OvhDiscovery {
             return Ok(None);
         };
         let ips = self.details(&format!("{path}/ips"), clock).await?;
-        Ok(ips.and_then(|ips| labels::target(self.arguments.service, &server, &ips)))
+        Ok(ips.and_then(|ips| labels::server_target(self.arguments.service, &server, &ips)))
     }
 
     /// Returns `None` for a listed server that is forbidden, deleted or expired (460).
@@ -207,7 +208,7 @@ impl OvhDiscovery {
             tracing::warn!("skipping an OVHcloud server: {url} returned {status}");
             return Ok(None);
         }
-        read(&url, &response).map(Some)
+        parse_response(&url, &response).map(Some)
     }
 }
 
@@ -225,7 +226,7 @@ mod tests {
             consumer_key: Secret::new("consumer"),
             refresh_interval: Duration::MAX,
         };
-        let url = below(&arguments.url().unwrap(), "/vps", &[]).unwrap();
+        let url = join_url(&arguments.url().unwrap(), "/vps", &[]).unwrap();
         assert_eq!(
             arguments.signature(&url, 1000),
             "$1$953123c9192c2cbc18ca1e02fb6244a3b5744b62"

@@ -118,19 +118,19 @@ impl TargetSource for ProcessDiscovery {
         let found = tokio::task::spawn_blocking(look).await;
         let found = found.map_err(|error| error.to_string())?;
         let found = found.map_err(|error| format!("cannot read {PROCESSES}: {error}"))?;
-        Ok(join(found, &self.0.join))
+        Ok(join_by_container(found, &self.0.join))
     }
 }
 
 impl DiscoverConfig {
-    fn find(&self, folder: &Path) -> io::Result<Vec<Target>> {
+    fn find(&self, directory: &Path) -> io::Result<Vec<Target>> {
         let users = if self.username {
-            users(&fs::read_to_string(USERS).unwrap_or_default())
+            parse_users(&fs::read_to_string(USERS).unwrap_or_default())
         } else {
             BTreeMap::new()
         };
         let mut found = Vec::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_process = name.bytes().all(|byte| byte.is_ascii_digit());
@@ -148,6 +148,7 @@ impl DiscoverConfig {
             let found: PathBuf = fs::read_link(path.join(name))?;
             Ok(found.to_string_lossy().into_owned())
         };
+
         if self.exe {
             labels.push(("__meta_process_exe", link("exe")?));
         }
@@ -159,6 +160,7 @@ impl DiscoverConfig {
             let words = String::from_utf8_lossy(&words).replace('\0', " ");
             labels.push(("__meta_process_commandline", words.trim_end().to_owned()));
         }
+
         let uid = fs::metadata(path)?.uid();
         if self.uid {
             labels.push(("__meta_process_uid", uid.to_string()));
@@ -166,6 +168,7 @@ impl DiscoverConfig {
         if let Some(name) = users.get(&uid) {
             labels.push(("__meta_process_username", name.clone()));
         }
+
         if self.container_id || self.cgroup_path {
             let groups = fs::read_to_string(path.join("cgroup"))?;
             let container = groups
@@ -182,6 +185,7 @@ impl DiscoverConfig {
                 labels.push(("__meta_process_cgroup_path", paths.join("|")));
             }
         }
+
         Ok(Target::new(
             labels.into_iter().filter(|(_, value)| !value.is_empty()),
         ))
@@ -189,7 +193,7 @@ impl DiscoverConfig {
 }
 
 /// Parses user names by UID.
-fn users(text: &str) -> BTreeMap<u32, String> {
+fn parse_users(text: &str) -> BTreeMap<u32, String> {
     let user = |line: &str| {
         let mut fields = line.split(':');
         let name = fields.next()?.to_owned();
@@ -199,7 +203,7 @@ fn users(text: &str) -> BTreeMap<u32, String> {
 }
 
 /// Returns a target's container ID.
-fn container(target: &Target) -> Option<&str> {
+fn container_id_of(target: &Target) -> Option<&str> {
     let own = target.get(CONTAINER).filter(|id| !id.is_empty());
     own.or_else(|| {
         let id = target.get("__meta_kubernetes_pod_container_id")?;
@@ -211,13 +215,13 @@ fn container(target: &Target) -> Option<&str> {
 }
 
 /// Adds the labels of `others` to the processes in the same container, and appends `others`.
-fn join(processes: Vec<Target>, others: &[Target]) -> Vec<Target> {
+fn join_by_container(processes: Vec<Target>, others: &[Target]) -> Vec<Target> {
     let by_container: HashMap<&str, &Target> = others
         .iter()
-        .filter_map(|other| Some((container(other)?, other)))
+        .filter_map(|other| Some((container_id_of(other)?, other)))
         .collect();
     let joined = |process: Target| {
-        let other = container(&process).and_then(|id| by_container.get(id));
+        let other = container_id_of(&process).and_then(|id| by_container.get(id));
         match other {
             Some(other) => Target::new(process.iter().chain(other.iter())),
             None => process,
@@ -234,13 +238,13 @@ mod tests {
 
     #[test]
     fn process_is_labeled_and_joined_with_its_container() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let id = "0123456789abcdef".repeat(4);
         for (pid, groups) in [
             ("7", format!("0::/a/docker-{id}.scope\n")),
             ("8", "1:cpu:/x\n0::/b\n".into()),
         ] {
-            let path = folder.path().join(pid);
+            let path = directory.path().join(pid);
             fs::create_dir(&path).unwrap();
             std::os::unix::fs::symlink("/bin/app", path.join("exe")).unwrap();
             std::os::unix::fs::symlink("/", path.join("cwd")).unwrap();
@@ -248,9 +252,10 @@ mod tests {
             fs::write(path.join("cgroup"), groups).unwrap();
         }
         // Kernel threads have no executable, and other files are not processes.
-        fs::create_dir(folder.path().join("9")).unwrap();
-        fs::write(folder.path().join("uptime"), "").unwrap();
-        let wanted = DiscoverConfig {
+        fs::create_dir(directory.path().join("9")).unwrap();
+        fs::write(directory.path().join("uptime"), "").unwrap();
+
+        let config = DiscoverConfig {
             cwd: true,
             exe: true,
             commandline: true,
@@ -259,7 +264,7 @@ mod tests {
             container_id: true,
             cgroup_path: true,
         };
-        let found = wanted.find(folder.path()).unwrap();
+        let found = config.find(directory.path()).unwrap();
         let pod = Target::new([
             (
                 "__meta_kubernetes_pod_container_id",
@@ -267,7 +272,8 @@ mod tests {
             ),
             ("pod", "p".to_owned()),
         ]);
-        let joined = join(found, std::slice::from_ref(&pod));
+        let joined = join_by_container(found, std::slice::from_ref(&pod));
+
         let get = |pid: &str, name: &str| {
             let mut all = joined.iter();
             let found = all
@@ -285,7 +291,7 @@ mod tests {
 
     #[test]
     fn parses_passwd() {
-        let found = users("root:x:0:0:root:/root:/bin/sh\nme:x:1000:1000::/:\nrubbish\n");
+        let found = parse_users("root:x:0:0:root:/root:/bin/sh\nme:x:1000:1000::/:\nrubbish\n");
         assert_eq!(
             found,
             BTreeMap::from([(0, "root".to_owned()), (1000, "me".to_owned())])

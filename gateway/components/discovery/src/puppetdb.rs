@@ -25,7 +25,9 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, array, below, joined, list, read, text},
+    json::{
+        PrefixedLabels, as_list, join_enclosed, join_url, parse_response, require_array, to_text,
+    },
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -76,11 +78,11 @@ impl TargetSource for PuppetDb {
     const FAILURES: &'static str = "prometheus_sd_puppetdb_failures";
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
-        let place = arguments.client.at(&arguments.url);
-        let (url, client) = place.map_err(|why| format!("url {why}"))?;
+        let endpoint = arguments.client.at(&arguments.url);
+        let (url, client) = endpoint.map_err(|why| format!("url {why}"))?;
         Ok(Self {
             client: HttpClient::new(&client)?,
-            url: below(&url, "/pdb/query/v4", &[])?,
+            url: join_url(&url, "/pdb/query/v4", &[])?,
             arguments,
         })
     }
@@ -94,10 +96,11 @@ impl TargetSource for PuppetDb {
         let headers = [(header::ACCEPT, json.clone()), (header::CONTENT_TYPE, json)];
         let headers = HeaderMap::from_iter(headers);
         let body = Bytes::from(json!({ "query": self.arguments.query }).to_string());
-        let (url, client) = (&self.url, &self.client);
-        let answer = client.post_whole(url, &headers, body, Duration::MAX, SOURCE_BYTES_MAX);
-        let found = read(url, &answer.await?)?;
-        Ok(array(&found, "resources")?
+        let url = &self.url;
+        let client = &self.client;
+        let response = client.post_whole(url, &headers, body, Duration::MAX, SOURCE_BYTES_MAX);
+        let found = parse_response(url, &response.await?)?;
+        Ok(require_array(&found, "resources")?
             .iter()
             .map(|found| self.target(found))
             .collect())
@@ -119,27 +122,27 @@ impl PuppetDb {
         ] {
             labels.set(name, &resource[name]);
         }
-        if !list(&resource["tags"]).is_empty() {
-            labels.set_text("tags", joined(&resource["tags"], ","));
+        if !as_list(&resource["tags"]).is_empty() {
+            labels.set_text("tags", join_enclosed(&resource["tags"], ","));
         }
         if self.arguments.include_parameters {
-            add(&mut labels, "parameter_", &resource["parameters"]);
+            add_parameters(&mut labels, "parameter_", &resource["parameters"]);
         }
-        labels.at(&text(&resource["certname"]), self.arguments.port)
+        labels.at(&to_text(&resource["certname"]), self.arguments.port)
     }
 }
 
 /// Adds parameters as labels, recursively. Empty ones are skipped.
-fn add(labels: &mut PrefixedLabels, beginning: &str, parameters: &Value) {
+fn add_parameters(labels: &mut PrefixedLabels, prefix: &str, parameters: &Value) {
     for (name, value) in parameters.as_object().into_iter().flatten() {
-        let name = format!("{beginning}{}", sanitize(name));
+        let name = format!("{prefix}{}", sanitize(name));
         let value = match value {
             Value::Object(_) => {
-                add(labels, &format!("{name}_"), value);
+                add_parameters(labels, &format!("{name}_"), value);
                 continue;
             }
-            Value::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(","),
-            value => text(value),
+            Value::Array(values) => values.iter().map(to_text).collect::<Vec<_>>().join(","),
+            value => to_text(value),
         };
         if !value.is_empty() {
             labels.set_text(&name, value);

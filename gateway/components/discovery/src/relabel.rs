@@ -67,7 +67,7 @@ impl graph::Component for Component {
             };
         }
         Ok(Self {
-            output: apply(&rules, &arguments.targets, &mut memory.known),
+            output: relabel_targets(&rules, &arguments.targets, &mut memory.known),
             rules,
         })
     }
@@ -91,26 +91,30 @@ struct TargetRelabelCache {
 type CachedResults = HashMap<usize, (Target, Option<Target>)>;
 
 /// Relabels the targets and returns those that are kept.
-fn apply(rules: &RelabelRules, targets: &[Target], known: &mut CachedResults) -> Vec<Target> {
+fn relabel_targets(
+    rules: &RelabelRules,
+    targets: &[Target],
+    cache: &mut CachedResults,
+) -> Vec<Target> {
     if rules.is_empty() {
         return targets.to_vec();
     }
     let mut set = LabelSet::new();
     let mut scratch = RelabelScratch::default();
-    let mut make = |target: &Target| {
+    let mut relabel = |target: &Target| {
         target.fill(&mut set);
         let stays = rules.apply(&mut set, &mut scratch);
         stays.then(|| Target::from_set(&set))
     };
-    let mut last = std::mem::take(known);
+    let mut previous = std::mem::take(cache);
     let mut output = Vec::new();
     for target in targets {
-        let place = target.place();
-        let made = last.remove(&place);
-        let made = made.or_else(|| known.get(&place).cloned());
-        let made = made.unwrap_or_else(|| (target.clone(), make(target)));
-        output.extend(made.1.clone());
-        known.insert(place, made);
+        let identity = target.place();
+        let entry = previous.remove(&identity);
+        let entry = entry.or_else(|| cache.get(&identity).cloned());
+        let entry = entry.unwrap_or_else(|| (target.clone(), relabel(target)));
+        output.extend(entry.1.clone());
+        cache.insert(identity, entry);
     }
     output
 }
@@ -142,19 +146,21 @@ mod tests {
         ]);
         let targets = [target("a", "shop"), target("b", "other")];
         let expected = Target::new([("__address__", "a"), ("app", "shop"), ("cluster", "eu")]);
-        let mut known = CachedResults::new();
-        let first = apply(&rules, &targets, &mut known);
+
+        let mut cache = CachedResults::new();
+        let first = relabel_targets(&rules, &targets, &mut cache);
         assert_eq!(first, [expected]);
+
         // An unchanged target comes from the cache.
-        let again = apply(
+        let again = relabel_targets(
             &rules,
             &[targets[0].clone(), target("c", "other")],
-            &mut known,
+            &mut cache,
         );
         assert_eq!((again.len(), again[0].place()), (1, first[0].place()));
-        assert_eq!(known.len(), 2);
+        assert_eq!(cache.len(), 2);
         assert_eq!(
-            apply(&RelabelRules::default(), &targets, &mut known),
+            relabel_targets(&RelabelRules::default(), &targets, &mut cache),
             targets
         );
     }

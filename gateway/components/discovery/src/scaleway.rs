@@ -22,7 +22,7 @@ use support::{
 use syntax::Secret;
 
 use super::{
-    credentials::{exposed, read_secret},
+    credentials::{expose_or_empty, read_secret},
     json_api::{JsonApi, Pagination},
     require,
     source::{PollingDiscovery, TargetSource},
@@ -99,7 +99,7 @@ pub enum ScalewayRole {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         require::http_url("api_url", &self.api_url)?;
-        require::one_secret_key(exposed(&self.secret_key), &self.secret_key_file)?;
+        require::one_secret_key(expose_or_empty(&self.secret_key), &self.secret_key_file)?;
         if self.zone.split('-').count() != 3 {
             return Err(ArgumentError::new(
                 "zone",
@@ -135,15 +135,13 @@ impl TargetSource for ScalewayDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let (inline, path) = (
-            exposed(&self.arguments.secret_key),
-            &self.arguments.secret_key_file,
-        );
+        let inline = expose_or_empty(&self.arguments.secret_key);
+        let path = &self.arguments.secret_key_file;
         let key = read_secret(inline, "secret_key_file", path).await?;
         let api = self.api.clone().with_header("x-auth-token", &key)?;
         match self.arguments.role {
-            ScalewayRole::Instance => instance::targets(&api, &self.arguments).await,
-            ScalewayRole::Baremetal => baremetal::targets(&api, &self.arguments).await,
+            ScalewayRole::Instance => instance::list_targets(&api, &self.arguments).await,
+            ScalewayRole::Baremetal => baremetal::list_targets(&api, &self.arguments).await,
         }
     }
 }

@@ -31,7 +31,7 @@ use support::{
 use self::service_account::ServiceAccount;
 use super::{
     credentials::TokenCache,
-    json::{PrefixedLabels, array, below, first_text, list, read, text},
+    json::{PrefixedLabels, as_list, first_text, join_url, parse_response, require_array, to_text},
     json_api::JsonApi,
     require,
     source::{PollingDiscovery, TargetSource},
@@ -99,7 +99,7 @@ impl Arguments {
     }
 
     fn target(&self, server: &Value) -> Option<Target> {
-        let interfaces = list(&server["nics"]);
+        let interfaces = as_list(&server["nics"]);
         let [public, private] =
             ["publicIp", "ipv4"].map(|field| first_text(interfaces.iter().map(|it| &it[field])));
         let mut labels = PrefixedLabels::new("__meta_stackit_");
@@ -109,7 +109,7 @@ impl Arguments {
             labels.set_text("public_ipv4", address);
         }
         for interface in interfaces {
-            let network = text(&interface["networkName"]);
+            let network = to_text(&interface["networkName"]);
             labels.set_some(
                 &format!("private_ipv4_{}", sanitize(&network)),
                 &interface["ipv4"],
@@ -143,7 +143,7 @@ impl TargetSource for StackitDiscovery {
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let (base, client) = arguments.client.at(&arguments.url())?;
         let path = format!("/v1/projects/{}/servers", escape(&arguments.project));
-        let url = below(&base, &path, &[("details", "true")])?;
+        let url = join_url(&base, &path, &[("details", "true")])?;
         Ok(Self {
             api: JsonApi::new(url, HttpClient::new(&client)?),
             authorized: TokenCache::empty(),
@@ -164,8 +164,8 @@ impl TargetSource for StackitDiscovery {
         };
         // This API has no pagination.
         let response = api.send(&api.url).await?;
-        let page = read(&api.url, &response).inspect_err(|_| self.authorized.clear())?;
-        let servers = array(&page["items"], "servers")?.iter();
+        let page = parse_response(&api.url, &response).inspect_err(|_| self.authorized.clear())?;
+        let servers = require_array(&page["items"], "servers")?.iter();
         Ok(servers
             .filter_map(|server| self.arguments.target(server))
             .collect())

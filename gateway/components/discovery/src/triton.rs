@@ -20,7 +20,7 @@ use support::{
 };
 
 use super::{
-    json::{PrefixedLabels, array, below, read, strings, text},
+    json::{PrefixedLabels, join_url, parse_response, require_array, to_strings, to_text},
     json_api::JsonApi,
     require,
     source::{PollingDiscovery, TargetSource},
@@ -90,7 +90,7 @@ impl Arguments {
         };
         let groups = self.groups.join(",");
         let filter = (!groups.is_empty()).then_some(("groups", groups.as_str()));
-        below(&http_client::url(&base)?, path, filter.as_slice())
+        join_url(&http_client::url(&base)?, path, filter.as_slice())
     }
 
     fn targets(&self, response: &Value) -> Result<Vec<Target>, ComponentError> {
@@ -98,19 +98,21 @@ impl Arguments {
             TritonRole::Container => ("containers", "vm_uuid", "vm_alias"),
             TritonRole::ComputeNode => ("cns", "server_uuid", "server_hostname"),
         };
-        let targets = array(&response[field], field)?.iter().map(|machine| {
-            let mut labels = PrefixedLabels::new("__meta_triton_");
-            labels.set("machine_id", &machine[id]);
-            labels.set("machine_alias", &machine[alias]);
-            if self.role == TritonRole::Container {
-                labels.set("machine_brand", &machine["vm_brand"]);
-                labels.set("machine_image", &machine["vm_image_uuid"]);
-                labels.set("server_id", &machine["server_uuid"]);
-                labels.set_joined("groups", &strings(&machine["groups"]), ",");
-            }
-            let host = format!("{}.{}", text(&machine[id]), self.dns_suffix);
-            labels.at(&host, self.port)
-        });
+        let targets = require_array(&response[field], field)?
+            .iter()
+            .map(|machine| {
+                let mut labels = PrefixedLabels::new("__meta_triton_");
+                labels.set("machine_id", &machine[id]);
+                labels.set("machine_alias", &machine[alias]);
+                if self.role == TritonRole::Container {
+                    labels.set("machine_brand", &machine["vm_brand"]);
+                    labels.set("machine_image", &machine["vm_image_uuid"]);
+                    labels.set("server_id", &machine["server_uuid"]);
+                    labels.set_joined("groups", &to_strings(&machine["groups"]), ",");
+                }
+                let host = format!("{}.{}", to_text(&machine[id]), self.dns_suffix);
+                labels.at(&host, self.port)
+            });
         Ok(targets.collect())
     }
 }
@@ -145,7 +147,7 @@ impl TargetSource for TritonDiscovery {
     }
 
     async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let response = read(&self.api.url, &self.api.send(&self.api.url).await?)?;
+        let response = parse_response(&self.api.url, &self.api.send(&self.api.url).await?)?;
         self.arguments.targets(&response)
     }
 }

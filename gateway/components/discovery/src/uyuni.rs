@@ -25,7 +25,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use self::xmlrpc::XmlRpcClient;
 use super::{
-    json::{PrefixedLabels, array, below, index, list, text},
+    json::{PrefixedLabels, as_list, index_by, join_url, require_array, to_text},
     require,
     source::{PollingDiscovery, TargetSource},
 };
@@ -90,7 +90,7 @@ impl TargetSource for UyuniDiscovery {
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client.at(&arguments.server)?;
         let client = XmlRpcClient {
-            url: below(&url, "/rpc/api", &[])?,
+            url: join_url(&url, "/rpc/api", &[])?,
             http: HttpClient::new(&client)?,
         };
         Ok(Self {
@@ -119,7 +119,8 @@ impl TargetSource for UyuniDiscovery {
 
 impl UyuniDiscovery {
     async fn log_in(&self) -> Result<UyuniSession, ComponentError> {
-        let (username, password) = (&self.arguments.username, self.arguments.password.expose());
+        let username = &self.arguments.username;
+        let password = self.arguments.password.expose();
         let parameters = json!([username, password, SESSION_LIFETIME.as_secs()]);
         let key = self.client.call("auth.login", &parameters).await?;
         Ok(UyuniSession {
@@ -137,7 +138,7 @@ impl UyuniDiscovery {
                 &parameters,
             )
             .await?;
-        let systems = array(&systems, "systems")?;
+        let systems = require_array(&systems, "systems")?;
         let ids: Vec<&Value> = systems.iter().map(|system| &system["id"]).collect();
         let parameters = json!([key, ids]);
         let endpoints = self
@@ -148,11 +149,11 @@ impl UyuniDiscovery {
             .client
             .call("system.getNetworkForSystems", &parameters)
             .await?;
-        let systems = index(systems, "id");
-        let networks = index(array(&networks, "networks")?, "system_id");
-        let endpoints = array(&endpoints, "endpoints")?;
+        let systems = index_by(systems, "id");
+        let networks = index_by(require_array(&networks, "networks")?, "system_id");
+        let endpoints = require_array(&endpoints, "endpoints")?;
         let targets = endpoints.iter().filter_map(|endpoint| {
-            let id = text(&endpoint["system_id"]);
+            let id = to_text(&endpoint["system_id"]);
             Some(self.target(endpoint, systems.get(&id)?, networks.get(&id)?))
         });
         Ok(targets.collect())
@@ -169,10 +170,10 @@ impl UyuniDiscovery {
         labels.set("metrics_path", &endpoint["path"]);
         let has_tls = endpoint["tls_enabled"] == true;
         labels.set_text("scheme", if has_tls { "https" } else { "http" });
-        let groups = list(&system["system_groups"]).iter();
-        let groups: Vec<_> = groups.map(|group| text(&group["name"])).collect();
+        let groups = as_list(&system["system_groups"]).iter();
+        let groups: Vec<_> = groups.map(|group| to_text(&group["name"])).collect();
         labels.set_text("groups", groups.join(&self.arguments.separator));
         let port = endpoint["port"].as_u64().unwrap_or_default();
-        labels.at(&text(&network["hostname"]), port)
+        labels.at(&to_text(&network["hostname"]), port)
     }
 }

@@ -20,7 +20,7 @@ use support::blocks::http_client::HttpClient;
 
 use super::{
     digitalocean::Arguments,
-    json::{PrefixedLabels, strings, text},
+    json::{PrefixedLabels, to_strings, to_text},
     json_api::{JsonApi, Pagination},
     source::{PollingDiscovery, TargetSource},
 };
@@ -66,16 +66,16 @@ impl TargetSource for VultrDiscovery {
             .await?;
         Ok(instances
             .iter()
-            .map(|instance| target(instance, self.arguments.port))
+            .map(|instance| instance_target(instance, self.arguments.port))
             .collect())
     }
 }
 
 fn next_cursor(page: &Value) -> String {
-    text(&page["meta"]["links"]["next"])
+    to_text(&page["meta"]["links"]["next"])
 }
 
-fn target(instance: &Value, port: u16) -> Target {
+fn instance_target(instance: &Value, port: u16) -> Target {
     let mut labels = PrefixedLabels::new("__meta_vultr_instance_");
     for name in [
         "hostname",
@@ -101,7 +101,7 @@ fn target(instance: &Value, port: u16) -> Target {
         labels.set_integer(name, &instance[field]);
     }
     for name in ["features", "tags"] {
-        labels.set_joined(name, &strings(&instance[name]), ",");
+        labels.set_joined(name, &to_strings(&instance[name]), ",");
     }
-    labels.at(&text(&instance["main_ip"]), port)
+    labels.at(&to_text(&instance["main_ip"]), port)
 }

@@ -53,7 +53,7 @@ impl OpenElement {
 ///
 /// # Errors
 /// Fails on invalid XML.
-pub(crate) fn read(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
+pub(crate) fn parse_document(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
     let mut open: Vec<OpenElement> = Vec::new();
     let mut reader = Reader::from_str(text);
     loop {
@@ -83,6 +83,7 @@ pub(crate) fn read(text: &str, lists: &[&str]) -> Result<Value, XmlError> {
                 continue;
             }
         };
+
         match open.last_mut() {
             None => return Ok(value),
             Some(outer) => outer.take(&String::from_utf8_lossy(name.as_ref()), value),
@@ -117,9 +118,9 @@ mod tests {
         let expected = json!({
             "set": [{ "a": "1", "b": null }, { "a": " x <&A " }], "none": null, "empty": "",
         });
-        assert_eq!(read(text, &[]).unwrap(), expected);
+        assert_eq!(parse_document(text, &[]).unwrap(), expected);
         let text = "<a b='>'>x<!-- <c> --><![CDATA[<&]]></a>";
-        assert_eq!(read(text, &[]).unwrap(), json!("x<&"));
+        assert_eq!(parse_document(text, &[]).unwrap(), json!("x<&"));
     }
 
     #[test]
@@ -136,7 +137,7 @@ mod tests {
             "<a",
             &deep,
         ] {
-            assert!(read(text, &[]).is_err(), "{text:.20}");
+            assert!(parse_document(text, &[]).is_err(), "{text:.20}");
         }
     }
 }

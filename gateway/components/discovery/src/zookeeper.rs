@@ -69,7 +69,7 @@ pub trait MemberFormat: Send + Sync + 'static {
 }
 
 /// Returns a field of a member. As in Prometheus, names are case-insensitive.
-pub(super) fn field<'a>(member: &'a Value, name: &str) -> &'a Value {
+pub(super) fn member_field<'a>(member: &'a Value, name: &str) -> &'a Value {
     let mut fields = member.as_object().into_iter().flatten();
     let found = fields.find(|(key, _)| key.eq_ignore_ascii_case(name));
     found.map_or(&Value::Null, |(_, value)| value)
@@ -157,6 +157,7 @@ impl<F: MemberFormat> ZooKeeperDiscovery<F> {
         for path in &pending {
             session.watch_creation(path).await?;
         }
+
         let mut targets = Vec::new();
         while !pending.is_empty() {
             let paths = pending.split_off(pending.len().saturating_sub(NODES_IN_FLIGHT));

@@ -47,40 +47,42 @@ impl ClusterService {
     pub async fn follow(
         &self,
         names: bool,
-        found: &mut (dyn FnMut(Result<BTreeSet<String>, ComponentError>) + Send),
+        on_update: &mut (dyn FnMut(Result<BTreeSet<String>, ComponentError>) + Send),
     ) -> Result<(), ComponentError> {
-        let board = Arc::new(WatchStatus::default());
+        let status = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = ApiServerConnection::to(&ApiServerConfig::Pod).await?;
         let mut watches = WatchFactory {
             connection: &connection,
-            board: &board,
+            watch_status: &status,
             tasks: &mut tasks,
         };
+
         let selector = WatchSelector {
             label: format!("kubernetes.io/service-name={}", self.name),
             ..WatchSelector::default()
         };
         let namespaces = [self.namespace.clone()];
-        let seen = watches.namespaced::<EndpointSlice>(
+        let watched = watches.namespaced::<EndpointSlice>(
             &namespaces,
             &selector,
             &WatchEventCounters::default(),
         );
+
         loop {
             let slices = tokio::select! {
                 biased;
-                slices = seen.objects() => slices,
-                () = board.changed() => {
-                    board.problem().into_iter().for_each(|problem| found(Err(problem.into())));
+                slices = watched.objects() => slices,
+                () = status.changed() => {
+                    status.problem().into_iter().for_each(|problem| on_update(Err(problem.into())));
                     continue;
                 }
             };
-            found(Ok(
+            on_update(Ok(
                 self.addresses(slices.values().map(|slice| &**slice), names)
             ));
             tokio::select! {
-                () = board.changed() => {}
+                () = status.changed() => {}
                 _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             }
         }

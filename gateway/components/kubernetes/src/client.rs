@@ -90,7 +90,7 @@ impl ApiServerConfig {
                     path: path.clone(),
                     source: Box::new(error),
                 };
-                match kubeconfig::read(Path::new(path)).map_err(failed)? {
+                match kubeconfig::read_current_context(Path::new(path)).map_err(failed)? {
                     Some((server, arguments)) => {
                         Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
@@ -110,6 +110,7 @@ impl ApiServerConfig {
                 Self::server(&config.cluster_url.to_string(), &arguments)?
             }
         };
+
         let Self::Server(server, client, _) = server else {
             return Err(AccessError::NoUrl);
         };
@@ -191,7 +192,7 @@ impl Service<Request<Body>> for KubeTransport {
         let client = self.client.clone();
         Box::pin(async move {
             let url = url.map_err(io::Error::other)?;
-            let answer = if request.method() == Method::GET {
+            let response = if request.method() == Method::GET {
                 client.get(&url, request.headers()).await
             } else {
                 let (mut head, body) = request.into_parts();
@@ -200,7 +201,7 @@ impl Service<Request<Body>> for KubeTransport {
                 let request = Request::from_parts(head, body);
                 client.send(request, &HeaderMap::new()).await
             };
-            answer.map_err(io::Error::other)
+            response.map_err(io::Error::other)
         })
     }
 }
@@ -258,13 +259,13 @@ where
             .query()
             .is_some_and(|query| query.contains("watch=true"));
         let opened = self.opened.clone();
-        let answer = self.inner.call(request);
+        let response = self.inner.call(request);
         Box::pin(async move {
-            let answer = answer.await?;
-            if is_watch && answer.status().is_success() {
+            let response = response.await?;
+            if is_watch && response.status().is_success() {
                 opened.opened(&path);
             }
-            Ok(answer)
+            Ok(response)
         })
     }
 }

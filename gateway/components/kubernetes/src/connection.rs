@@ -28,7 +28,7 @@ static CONNECTIONS: Mutex<Vec<Weak<ApiServerConnection>>> = Mutex::new(Vec::new(
 pub struct ApiServerConnection {
     origin: ConnectionKey,
     client: Client,
-    places: Arc<WatchRegistry>,
+    registry: Arc<WatchRegistry>,
 }
 
 /// The watches on a connection.
@@ -55,7 +55,7 @@ struct ListenerState {
 }
 
 pub(crate) struct WatchListener {
-    board: Arc<WatchStatus>,
+    watch_status: Arc<WatchStatus>,
     events: WatchEventCounters,
 }
 
@@ -74,8 +74,8 @@ impl ApiServerConnection {
         if let Some(known) = find(&CONNECTIONS.lock()) {
             return Ok(known);
         }
-        let places: Arc<WatchRegistry> = Arc::default();
-        let client = access.connect(places.clone()).await?;
+        let registry: Arc<WatchRegistry> = Arc::default();
+        let client = access.connect(registry.clone()).await?;
         let mut connections = CONNECTIONS.lock();
         connections.retain(|connection| connection.strong_count() > 0);
         // Another task may have connected in the meantime.
@@ -85,7 +85,7 @@ impl ApiServerConnection {
         let connection = Arc::new(Self {
             origin,
             client,
-            places,
+            registry,
         });
         connections.push(Arc::downgrade(&connection));
         Ok(connection)
@@ -103,19 +103,19 @@ impl ApiServerConnection {
         selector: &WatchSelector,
         watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
     ) -> Arc<SharedWatch<O>> {
-        let mut places = self.places.0.lock();
-        places.retain(|place| place.feed.strong_count() > 0);
-        let there = places
+        let mut watches = self.registry.0.lock();
+        watches.retain(|registered| registered.feed.strong_count() > 0);
+        let matching = watches
             .iter()
-            .filter(|place| place.path == path && place.selector == *selector);
-        let mut feeds =
-            there.filter_map(|place| place.feed.upgrade()?.downcast::<SharedWatch<O>>().ok());
+            .filter(|registered| registered.path == path && registered.selector == *selector);
+        let mut feeds = matching
+            .filter_map(|registered| registered.feed.upgrade()?.downcast::<SharedWatch<O>>().ok());
         if let Some(known) = feeds.find(|feed| !feed.has_ended()) {
             return known;
         }
         let feed = Arc::new(SharedWatch::new(path.clone(), self, watch));
         let weak: Weak<SharedWatch<O>> = Arc::downgrade(&feed);
-        places.push(RegisteredWatch {
+        watches.push(RegisteredWatch {
             path,
             selector: selector.clone(),
             status_listener: feed.status_listener(),
@@ -127,21 +127,22 @@ impl ApiServerConnection {
 
 impl WatchOpenedListener for WatchRegistry {
     fn opened(&self, path: &str) {
-        let places = self.0.lock();
-        let there = places.iter().filter(|place| place.path == path);
-        let told: Vec<_> = there
-            .filter_map(|place| place.status_listener.upgrade())
+        let watches = self.0.lock();
+        let matching = watches.iter().filter(|registered| registered.path == path);
+        let listeners: Vec<_> = matching
+            .filter_map(|registered| registered.status_listener.upgrade())
             .collect();
-        drop(places);
-        told.iter()
+        drop(watches);
+        listeners
+            .iter()
             .for_each(|status_listener| status_listener.set_healthy(path));
     }
 }
 
 impl WatchListener {
-    pub(crate) fn new(board: &Arc<WatchStatus>, events: &WatchEventCounters) -> Self {
+    pub(crate) fn new(watch_status: &Arc<WatchStatus>, events: &WatchEventCounters) -> Self {
         Self {
-            board: board.clone(),
+            watch_status: watch_status.clone(),
             events: events.clone(),
         }
     }
@@ -157,13 +158,13 @@ impl WatchListeners {
         let mut known = self.0.lock();
         known.listeners.push(Arc::downgrade(listener));
         if let Some(problem) = &known.problem {
-            listener.board.failed(path, problem.clone());
+            listener.watch_status.failed(path, problem.clone());
         }
     }
 
     /// Notifies the listeners of a change.
     pub(crate) fn notice(&self) {
-        self.notify_listeners(|listener| listener.board.notice());
+        self.notify_listeners(|listener| listener.watch_status.notice());
     }
 
     /// Increments an event counter of every listener.
@@ -188,11 +189,11 @@ impl WatchListeners {
 impl StatusListener for WatchListeners {
     fn failed(&self, path: &str, message: String) {
         self.0.lock().problem = Some(message.clone());
-        self.notify_listeners(|listener| listener.board.failed(path, message.clone()));
+        self.notify_listeners(|listener| listener.watch_status.failed(path, message.clone()));
     }
 
     fn set_healthy(&self, path: &str) {
         self.0.lock().problem = None;
-        self.notify_listeners(|listener| listener.board.set_healthy(path));
+        self.notify_listeners(|listener| listener.watch_status.set_healthy(path));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct SharedWatch<O> {
 struct WatchSubscribers<O> {
     known: Mutex<FeedState<O>>,
     /// Requests a relist for a new subscriber.
-    anew: Notify,
+    restart: Notify,
 }
 
 struct FeedState<O> {
@@ -47,7 +47,7 @@ struct FeedState<O> {
 /// A subscription, which is active while it is referenced.
 struct WatchSubscription<O> {
     listeners: Arc<WatchListeners>,
-    told: Mutex<WatchSubscriber<O>>,
+    subscriber: Mutex<WatchSubscriber<O>>,
 }
 
 struct WatchSubscriber<O> {
@@ -60,7 +60,7 @@ struct WatchSubscriber<O> {
 struct SharedStore<K: Cacheable> {
     store: Arc<ObjectStore<K>>,
     listeners: Arc<WatchListeners>,
-    _seat: Arc<WatchSubscription<K::Object>>,
+    _subscription: Arc<WatchSubscription<K::Object>>,
     feed: Arc<SharedWatch<K::Object>>,
 }
 
@@ -78,16 +78,18 @@ impl<O: WatchedResource> SharedWatch<O> {
         watch: impl FnOnce(Arc<dyn StatusListener>) -> ResourceWatch,
     ) -> Self {
         let subscribers: Arc<WatchSubscribers<O>> = Arc::default();
-        let (watch, mut told) = (watch(subscribers.clone()), subscribers.clone());
-        let (mut task, ended) = (JoinSet::new(), CancellationToken::new());
+        let watch = watch(subscribers.clone());
+        let mut handler = subscribers.clone();
+        let mut task = JoinSet::new();
+        let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();
         task.spawn(async move {
             let _guard = guard;
-            let subscribers = told.clone();
+            let subscribers = handler.clone();
             loop {
                 tokio::select! {
-                    never = watch.follow(&mut told) => match never {},
-                    () = subscribers.anew.notified() => {}
+                    never = watch.follow(&mut handler) => match never {},
+                    () = subscribers.restart.notified() => {}
                 }
             }
         });
@@ -130,12 +132,13 @@ impl<O: WatchedResource> SharedWatch<O> {
                 _listener: listener,
             };
         }
+
         let (store, listeners): (Arc<ObjectStore<K>>, Arc<WatchListeners>) = Default::default();
         listeners.admit(&self.path, &listener);
         let reflector = Reflector::new(&store, &listeners);
         let new = Arc::new(SharedStore {
             store,
-            _seat: self.admit(reflector, listeners.clone()),
+            _subscription: self.admit(reflector, listeners.clone()),
             listeners,
             feed: self.clone(),
         });
@@ -153,7 +156,8 @@ impl<O: WatchedResource> SharedWatch<O> {
         event_sink: impl EventHandler<O>,
         listener: WatchListener,
     ) {
-        let (listeners, listener) = (Arc::<WatchListeners>::default(), Arc::new(listener));
+        let listeners = Arc::<WatchListeners>::default();
+        let listener = Arc::new(listener);
         listeners.admit(&self.path, &listener);
         let _seat = self.admit(event_sink, listeners);
         self.ended.cancelled().await;
@@ -170,11 +174,11 @@ impl<O: WatchedResource> SharedWatch<O> {
         }
         // A new subscriber also skips the backoff after a failure.
         if known.has_begun || known.problem.is_some() {
-            self.subscribers.anew.notify_one();
+            self.subscribers.restart.notify_one();
         }
         let subscription = Arc::new(WatchSubscription {
             listeners,
-            told: Mutex::new(WatchSubscriber {
+            subscriber: Mutex::new(WatchSubscriber {
                 event_sink: Box::new(event_sink),
                 waits: known.has_begun,
             }),
@@ -192,7 +196,7 @@ impl<O> Default for WatchSubscribers<O> {
                 has_begun: false,
                 problem: None,
             }),
-            anew: Notify::new(),
+            restart: Notify::new(),
         }
     }
 }
@@ -224,17 +228,17 @@ impl<O: WatchedResource> EventHandler<O> for Arc<WatchSubscribers<O>> {
     fn failed(&mut self, error: &Error) {
         let subscribers = self.known.lock().subscribers();
         for subscription in subscribers {
-            subscription.told.lock().event_sink.failed(error);
+            subscription.subscriber.lock().event_sink.failed(error);
         }
     }
 }
 
 impl<O: WatchedResource> WatchSubscription<O> {
     fn handle_event(&self, event: Event<O>) {
-        let mut told = self.told.lock();
-        told.waits &= !matches!(event, Event::Init);
-        if !told.waits {
-            told.event_sink.handle_event(event);
+        let mut subscriber = self.subscriber.lock();
+        subscriber.waits &= !matches!(event, Event::Init);
+        if !subscriber.waits {
+            subscriber.event_sink.handle_event(event);
         }
     }
 }

@@ -17,7 +17,9 @@ const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"]
 ///
 /// # Errors
 /// Fails if the file is unreadable or incomplete.
-pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
+pub(crate) fn read_current_context(
+    path: &Path,
+) -> Result<Option<(String, HttpClientArguments)>, KubeconfigError> {
     let text = std::fs::read_to_string(path)?;
     let file = YamlMapping(
         parse_yaml_texts(&text)
@@ -29,6 +31,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
     if context.is_empty() {
         return Err(KubeconfigError::NoCurrentContext);
     }
+
     let missing = |kind, name: &str| KubeconfigError::NotFound {
         kind,
         name: name.to_owned(),
@@ -49,10 +52,11 @@ pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
     {
         return Ok(None);
     }
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let (ca_file, ca_pem) = cluster.pem("certificate-authority", folder)?;
-    let (cert_file, cert_pem) = user.pem("client-certificate", folder)?;
-    let (key_file, key_pem) = user.pem("client-key", folder)?;
+
+    let directory = path.parent().unwrap_or(Path::new(""));
+    let (ca_file, ca_pem) = cluster.pem("certificate-authority", directory)?;
+    let (cert_file, cert_pem) = user.pem("client-certificate", directory)?;
+    let (key_file, key_pem) = user.pem("client-key", directory)?;
     let tls = TlsConfig {
         ca_file,
         ca_pem,
@@ -64,9 +68,11 @@ pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
         min_version: String::new(),
         server_name: cluster.text("tls-server-name"),
     };
+
     let proxy_url = cluster.text("proxy-url");
     // Prefer the token file, because it is the one that gets rotated.
-    let (token_file, token) = (user.file("tokenFile", folder), user.text("token"));
+    let token_file = user.file("tokenFile", directory);
+    let token = user.text("token");
     let basic = BasicAuth {
         password: Some(Secret::new(user.text("password"))),
         password_file: String::new(),
@@ -82,6 +88,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
         tls_config: Some(tls).filter(|tls| *tls != TlsConfig::default()),
         ..HttpClientArguments::default()
     };
+
     let server = cluster.text("server");
     if server.is_empty() {
         Err(KubeconfigError::NoServer)
@@ -117,18 +124,18 @@ impl YamlMapping {
     }
 
     /// Returns a path field, resolved relative to the kubeconfig's directory.
-    fn file(&self, name: &str, folder: &Path) -> String {
+    fn file(&self, name: &str, directory: &Path) -> String {
         match self.text(name) {
             path if path.is_empty() => path,
-            path => folder.join(path).display().to_string(),
+            path => directory.join(path).display().to_string(),
         }
     }
 
     /// Returns either a file path or the decoded `-data` field, which takes precedence.
-    fn pem(&self, name: &str, folder: &Path) -> Result<(String, String), KubeconfigError> {
+    fn pem(&self, name: &str, directory: &Path) -> Result<(String, String), KubeconfigError> {
         let data = self.text(&format!("{name}-data"));
         if data.is_empty() {
-            return Ok((self.file(name, folder), String::new()));
+            return Ok((self.file(name, directory), String::new()));
         }
         let data: String = data.split_whitespace().collect();
         let text = STANDARD
@@ -148,8 +155,8 @@ mod tests {
         cluster: &str,
         user: &str,
     ) -> Result<Option<(String, HttpClientArguments)>, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("config");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("config");
         let text = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
              contexts:\n- name: other\n  context: {{cluster: other, user: other}}\n\
@@ -158,11 +165,11 @@ mod tests {
              users: [{{name: u, user: {{{user}}}}}]\n"
         );
         std::fs::write(&path, text).unwrap();
-        let folder = folder.path().display().to_string();
-        let found = read(&path).map_err(|error| error.to_string())?;
+        let directory = directory.path().display().to_string();
+        let found = read_current_context(&path).map_err(|error| error.to_string())?;
         Ok(found.map(|(server, mut arguments)| {
             let token = &mut arguments.bearer_token_file;
-            *token = token.replace(&folder, "FOLDER");
+            *token = token.replace(&directory, "FOLDER");
             (server, arguments)
         }))
     }

@@ -51,9 +51,10 @@ impl Cacheable for CachedPod {
 
     fn keep(pod: PodObject) -> Self {
         let metadata = &pod.metadata;
-        let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
+        let spec = pod.spec.unwrap_or_default();
+        let status = pod.status.unwrap_or_default();
         let container = |container: ContainerSpec, is_init| CachedContainer {
-            id: id(&status, &container.name).into(),
+            id: runtime_id(&status, &container.name).into(),
             name: container.name.into(),
             image: container.image.unwrap_or_default().into(),
             is_init,
@@ -70,7 +71,8 @@ impl Cacheable for CachedPod {
             .map(|found| container(found, false))
             .chain(init.map(|found| container(found, true)))
             .collect();
-        let ready = ready(&status);
+
+        let ready = ready_status(&status);
         let mut about = vec![
             ("pod_ready", &*ready),
             ("pod_phase", text(&status.phase)),
@@ -85,6 +87,7 @@ impl Cacheable for CachedPod {
             ];
             about.extend(of_controller.iter().filter(|(_, value)| !value.is_empty()));
         }
+
         Self {
             namespace: namespace(metadata).into(),
             name: name(metadata).into(),
@@ -140,14 +143,14 @@ pub fn labels(pod: &CachedPod) -> TargetLabelBuilder {
     labels
 }
 
-fn ready(status: &PodStatus) -> String {
+fn ready_status(status: &PodStatus) -> String {
     let mut conditions = status.conditions.iter().flatten();
     let ready = conditions.find(|condition| condition.kind == "Ready");
     ready.map_or("unknown".to_owned(), |ready| ready.status.to_lowercase())
 }
 
 /// Returns a container's runtime ID, or an empty string if it has not started.
-fn id<'a>(status: &'a PodStatus, container: &str) -> &'a str {
+fn runtime_id<'a>(status: &'a PodStatus, container: &str) -> &'a str {
     let lists = [
         &status.container_statuses,
         &status.init_container_statuses,
@@ -165,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    fn pod(version: &str, phase: &str) -> Value {
+    fn sample_pod(version: &str, phase: &str) -> Value {
         json!({
             "metadata": {
                 "name": "a", "namespace": "n", "labels": { "b": "c" }, "annotations": null,
@@ -192,7 +195,7 @@ mod tests {
     fn cached_pod_keeps_only_labeled_fields() {
         let [old, same, other] =
             [("1", "Running"), ("2", "Running"), ("3", "Failed")].map(|(version, phase)| {
-                CachedPod::keep(serde_json::from_value(pod(version, phase)).unwrap())
+                CachedPod::keep(serde_json::from_value(sample_pod(version, phase)).unwrap())
             });
         assert!(old.is_same(&same) && !old.is_same(&other));
         let containers: Vec<_> = old
@@ -204,13 +207,16 @@ mod tests {
             containers,
             [("app", "x://1", 1, false), ("init", "", 0, true)]
         );
-        let said = labels(&old).into_target();
+        let target = labels(&old).into_target();
         for (name, value) in [
             ("pod_ready", "true"),
             ("pod_label_b", "c"),
             ("pod_ip", "10.0.0.1"),
         ] {
-            assert_eq!(said.get(&format!("__meta_kubernetes_{name}")), Some(value));
+            assert_eq!(
+                target.get(&format!("__meta_kubernetes_{name}")),
+                Some(value)
+            );
         }
         assert!(!format!("{old:?}").contains("PASSWORD"));
         let empty: PodObject = serde_json::from_value(json!({ "metadata": {} })).unwrap();

@@ -178,7 +178,7 @@ fn without_end_of_line(text: &Secret) -> Secret {
 /// The watched objects.
 pub struct ReferenceCache {
     client: Client,
-    board: Arc<WatchStatus>,
+    watch_status: Arc<WatchStatus>,
     followed: Mutex<HashMap<ObjectReference, WatchedReference>>,
 }
 
@@ -197,10 +197,10 @@ struct WatchedReference {
 }
 
 impl ReferenceCache {
-    pub fn new(client: Client, board: Arc<WatchStatus>) -> Self {
+    pub fn new(client: Client, watch_status: Arc<WatchStatus>) -> Self {
         Self {
             client,
-            board,
+            watch_status,
             followed: Mutex::default(),
         }
     }
@@ -235,7 +235,7 @@ impl ReferenceCache {
         let known: Arc<Mutex<LastObjectRead>> = Arc::default();
         let state = (
             self.client.clone(),
-            self.board.clone(),
+            self.watch_status.clone(),
             reference.clone(),
             known.clone(),
         );
@@ -246,10 +246,10 @@ impl ReferenceCache {
             |(client, status, reference, last)| async move {
                 match reference.kind {
                     ReferenceKind::ConfigMap => {
-                        follow::<ConfigMap>(client, status, reference, last).await
+                        follow_object::<ConfigMap>(client, status, reference, last).await
                     }
                     ReferenceKind::Secret => {
-                        follow::<SecretObject>(client, status, reference, last).await
+                        follow_object::<SecretObject>(client, status, reference, last).await
                     }
                 }
             },
@@ -289,22 +289,24 @@ impl HasData for SecretObject {
 }
 
 /// Rereads an object after every change, or periodically if watching is forbidden.
-async fn follow<K: HasData>(
+async fn follow_object<K: HasData>(
     client: Client,
-    board: Arc<WatchStatus>,
+    status: Arc<WatchStatus>,
     reference: ObjectReference,
     last: Arc<Mutex<LastObjectRead>>,
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
-        let (mut version, mut is_gone) = (None, false);
-        let answer = timeout(REQUEST_TIMEOUT, objects.get(&reference.name)).await;
-        let is_answered = match &answer {
+        let mut version = None;
+        let mut is_gone = false;
+        let result = timeout(REQUEST_TIMEOUT, objects.get(&reference.name)).await;
+        let is_definitive = match &result {
             Ok(Ok(_)) => true,
             Ok(Err(kube::Error::Api(status))) => !matches!(status.code, 401 | 429 | 500..),
             _ => false,
         };
-        let data = match answer {
+
+        let data = match result {
             Ok(Ok(object)) => {
                 version = object.resource_version();
                 Ok(object.into_entries())
@@ -319,19 +321,21 @@ async fn follow<K: HasData>(
             )),
             Err(_) => Err(ReferenceError::Timeout(reference.clone(), REQUEST_TIMEOUT)),
         };
+
         {
             let last = &mut *last.lock();
             // Keep the last good data until the server reports a change.
             let stays =
                 data.is_err() && !is_gone && last.known.as_ref().is_some_and(|it| it.is_ok());
             if !stays && last.known.as_deref() != Some(&data) {
-                last.is_unanswered = !is_answered && (last.known.is_none() || last.is_unanswered);
+                last.is_unanswered = !is_definitive && (last.known.is_none() || last.is_unanswered);
                 last.known = Some(Arc::new(data));
-                board.notice();
+                status.notice();
             }
         }
-        let pause = if is_answered {
-            changed(&objects, &reference.name, version).await
+
+        let pause = if is_definitive {
+            wait_for_change(&objects, &reference.name, version).await
         } else {
             AFTER_FAILURE
         };
@@ -340,7 +344,11 @@ async fn follow<K: HasData>(
 }
 
 /// Waits for a change to an object. Returns the delay before rereading it.
-async fn changed<K: HasData>(objects: &Api<K>, name: &str, version: Option<String>) -> Duration {
+async fn wait_for_change<K: HasData>(
+    objects: &Api<K>,
+    name: &str,
+    version: Option<String>,
+) -> Duration {
     let which = WatchParams::default().fields(&format!("metadata.name={name}"));
     // For a missing object, any event is a change.
     let version = version.as_deref().unwrap_or("0");
@@ -382,6 +390,7 @@ mod tests {
             name: name.to_owned(),
             key: key.to_owned(),
         };
+
         for name in ["password", "echoed"] {
             let found = reader.secret(&key("login", name)).unwrap();
             assert_eq!(found.expose(), "hidden", "{name}");
@@ -396,6 +405,7 @@ mod tests {
                 words
             );
         }
+
         let any = SecretOrConfigMapKey {
             secret: None,
             config_map: Some(key("gone", "ca")),

@@ -78,7 +78,7 @@ impl RejectedResource {
     }
 
     /// The resource's namespace and name.
-    pub fn place(&self) -> String {
+    pub fn resource_path(&self) -> String {
         join(self.namespace(), text(&self.resource.name))
     }
 
@@ -87,8 +87,9 @@ impl RejectedResource {
     }
 
     fn event(&self) -> Event {
-        let (place, why) = (self.place(), &self.why);
-        let mut note = format!("{place:?} was rejected due to invalid configuration: {why}");
+        let path = self.resource_path();
+        let why = &self.why;
+        let mut note = format!("{path:?} was rejected due to invalid configuration: {why}");
         note.truncate(note.floor_char_boundary(NOTE_MAX));
         let host = hostname::get().unwrap_or_default();
         Event {
@@ -189,6 +190,7 @@ impl EventWriter {
             if self.written.contains_key(&name) {
                 continue;
             }
+
             let namespace = refusal.namespace();
             let allowed = match may_write.get(namespace) {
                 Some(allowed) => *allowed,
@@ -198,6 +200,7 @@ impl EventWriter {
                     allowed
                 }
             };
+
             if allowed {
                 match self.write_event(refusal).await {
                     // For example, the namespace is terminating.
@@ -253,7 +256,8 @@ impl EventWriter {
             Err(kube::Error::Api(status)) if status.code == CONFLICT => {}
             written => return written.map(drop),
         }
-        let (name, parameters) = (refusal.name(), PatchParams::default());
+        let name = refusal.name();
+        let parameters = PatchParams::default();
         // An empty patch returns the event without needing the `get` permission.
         let nothing = Patch::Merge(json!({}));
         let known = events.patch(&name, &parameters, &nothing).await?;
@@ -325,7 +329,8 @@ mod tests {
             let mut body: Value = serde_json::from_slice(&body).unwrap();
             let path = head.uri.path().to_owned();
             let mut events = self.events.lock();
-            let (code, respond): (u16, Value) = if path.ends_with("/selfsubjectaccessreviews") {
+
+            let (code, reply): (u16, Value) = if path.ends_with("/selfsubjectaccessreviews") {
                 let attributes = &body["spec"]["resourceAttributes"];
                 assert_eq!(attributes["group"], "events.k8s.io");
                 assert_eq!(attributes["namespace"], "shop");
@@ -339,7 +344,7 @@ mod tests {
                             "reason": "AlreadyExists", "message": "already exists" });
                         (409, status)
                     }
-                    Entry::Vacant(place) => (201, place.insert(body).clone()),
+                    Entry::Vacant(entry) => (201, entry.insert(body).clone()),
                 }
             } else {
                 let event = events.get_mut(&path).unwrap();
@@ -349,10 +354,11 @@ mod tests {
                 (200, event.clone())
             };
             drop(events);
+
             let requests = format!("{} {code}", head.method);
             self.requests.send_modify(|all| all.push(requests));
             let response = Response::builder().status(code);
-            let body = respond.to_string().into_bytes();
+            let body = reply.to_string().into_bytes();
             response.body(Body::from(body)).unwrap()
         }
 
@@ -365,7 +371,7 @@ mod tests {
         }
     }
 
-    fn refusal(why: &str) -> RejectedResource {
+    fn rejected_resource(why: &str) -> RejectedResource {
         RejectedResource {
             resource: ObjectReference {
                 kind: Some("ServiceMonitor".to_owned()),
@@ -383,7 +389,7 @@ mod tests {
     async fn repeated_rejection_updates_one_event() {
         let server = MockApiServer::new(true);
         let refusals = RejectionReporter::new(&server.client(), "a");
-        refusals.are(vec![refusal("no port")]);
+        refusals.are(vec![rejected_resource("no port")]);
         server.wait_for_requests("POST 201", 3).await;
         let event = || {
             let events = server.events.lock();
@@ -391,6 +397,7 @@ mod tests {
             let (path, event) = events.first_key_value().unwrap();
             (path.clone(), event.clone())
         };
+
         let (path, first) = event();
         let begin = "/apis/events.k8s.io/v1/namespaces/shop/events/web.";
         assert!(path.starts_with(begin), "{path}");
@@ -405,16 +412,18 @@ mod tests {
             assert_eq!(first[field], expected, "{first}");
         }
         assert_eq!(first["regarding"]["uid"], "u1");
+
         // A second node reports the same problem, then the first repeats it before it expires.
         let others = RejectionReporter::new(&server.client(), "b");
-        others.are(vec![refusal("no port")]);
+        others.are(vec![rejected_resource("no port")]);
         server.wait_for_requests("PATCH 200", 2).await;
         assert_eq!(event().1["series"]["count"], 2);
         drop(others);
         server.wait_for_requests("PATCH 200", 4).await;
         assert_eq!(event().1["series"]["count"], 3);
+
         // A different problem is a new event.
-        refusals.are(vec![refusal(&"long".repeat(1000))]);
+        refusals.are(vec![rejected_resource(&"long".repeat(1000))]);
         server.wait_for_requests("POST 201", 4 + 2 * 3).await;
         let events = server.events.lock();
         let mut notes = events.values().map(|event| event["note"].as_str().unwrap());
@@ -425,9 +434,12 @@ mod tests {
     async fn skips_events_without_permission() {
         let server = MockApiServer::new(false);
         let refusals = RejectionReporter::new(&server.client(), "a");
-        refusals.are(vec![refusal("no port"), refusal("no path")]);
+        refusals.are(vec![
+            rejected_resource("no port"),
+            rejected_resource("no path"),
+        ]);
         server.wait_for_requests("POST 201", 1).await;
-        refusals.are(vec![refusal("no name")]);
+        refusals.are(vec![rejected_resource("no name")]);
         server.wait_for_requests("POST 201", 2).await;
         assert!(server.events.lock().is_empty());
     }

@@ -22,7 +22,7 @@ pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, SpecError> {
         let is_same =
             |spec: Json| S::deserialize(&spec).is_err_and(|other| other.to_string() == error);
         SpecError {
-            path: path(spec, &is_same),
+            path: failing_path(spec, &is_same),
             source,
         }
     })
@@ -30,9 +30,10 @@ pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, SpecError> {
 
 /// Returns the path of the innermost part of `value` that fails in the same way on its own. Serde
 /// cannot track paths through flattened structs.
-fn path(value: &Json, fails: &dyn Fn(Json) -> bool) -> String {
-    let inside =
-        |part: &Json, fails: &dyn Fn(Json) -> bool| fails(part.clone()).then(|| path(part, fails));
+fn failing_path(value: &Json, fails: &dyn Fn(Json) -> bool) -> String {
+    let inside = |part: &Json, fails: &dyn Fn(Json) -> bool| {
+        fails(part.clone()).then(|| failing_path(part, fails))
+    };
     let found = match value {
         // If an empty container fails too, the container itself has the wrong type.
         Json::Object(members) if !fails(json!({})) => members.iter().find_map(|(name, member)| {

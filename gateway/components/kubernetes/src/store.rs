@@ -139,8 +139,8 @@ impl<K: Cacheable> Reflector<K> {
                 known.insert(object);
                 self.listeners.count(|events| &events.updated, 1);
             }
-            Entry::Vacant(place) => {
-                place.insert(object);
+            Entry::Vacant(entry) => {
+                entry.insert(object);
                 self.listeners.count(|events| &events.added, 1);
             }
         }

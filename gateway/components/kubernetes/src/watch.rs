@@ -166,7 +166,7 @@ impl WatchSelector {
 /// Starts watches.
 pub struct WatchFactory<'a> {
     pub connection: &'a Arc<ApiServerConnection>,
-    pub board: &'a Arc<WatchStatus>,
+    pub watch_status: &'a Arc<WatchStatus>,
     pub tasks: &'a mut JoinSet<()>,
 }
 
@@ -190,7 +190,7 @@ impl WatchFactory<'_> {
         }
         let handles = namespaces.iter().map(|name| {
             let feed = self.share_watch::<K::Object>(Some(name), selector);
-            feed.store_handle::<K>(WatchListener::new(self.board, events))
+            feed.store_handle::<K>(WatchListener::new(self.watch_status, events))
         });
         let handles = handles.collect();
         self.seen(handles)
@@ -203,7 +203,7 @@ impl WatchFactory<'_> {
         events: &WatchEventCounters,
     ) -> WatchedObjects<K> {
         let feed = self.share_watch::<K::Object>(None, selector);
-        let store_handle = feed.store_handle::<K>(WatchListener::new(self.board, events));
+        let store_handle = feed.store_handle::<K>(WatchListener::new(self.watch_status, events));
         self.seen(vec![store_handle])
     }
 
@@ -235,7 +235,7 @@ impl WatchFactory<'_> {
         feed: Arc<SharedWatch<O>>,
         event_sink: impl EventHandler<O>,
     ) {
-        let listener = WatchListener::new(self.board, &WatchEventCounters::default());
+        let listener = WatchListener::new(self.watch_status, &WatchEventCounters::default());
         self.tasks.spawn(feed.subscribe(event_sink, listener));
     }
 

@@ -65,7 +65,8 @@ impl Component {
                 );
             }
         }
-        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
+        let ledger = self.ctx.services().ledger();
+        let tenant = &batch.context.tenant;
         for outcome in [ItemOutcome::Accepted, ItemOutcome::Delivered] {
             ledger.count(
                 self.ctx.id(),

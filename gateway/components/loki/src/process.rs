@@ -243,12 +243,12 @@ enum JoinScope {
 impl JoinScope {
     /// Determines which lines `stages` may join. `is_raw` tracks whether earlier stages left lines
     /// unmodified.
-    fn of(stages: &[StageBlock], is_raw: &mut bool) -> Self {
+    fn from_stages(stages: &[StageBlock], is_raw: &mut bool) -> Self {
         let of_stage = |stage: &StageBlock| match stage {
             StageBlock::Multiline(_) => Self::Everything,
             StageBlock::Cri(_) | StageBlock::Docker(_) if *is_raw => Self::Parts,
             StageBlock::Cri(_) | StageBlock::Docker(_) => Self::Everything,
-            StageBlock::Match(stage) => Self::of(&stage.stages, is_raw),
+            StageBlock::Match(stage) => Self::from_stages(&stage.stages, is_raw),
             StageBlock::Decolorize(_)
             | StageBlock::Luhn(_)
             | StageBlock::Output(_)
@@ -303,7 +303,7 @@ impl graph::Component for Component {
         let mut builder = StageBuilder::new(&ctx);
         Ok(Self {
             pipeline: StagePipeline::new(&arguments.stages, &mut builder)?,
-            joining: JoinScope::of(&arguments.stages, &mut true),
+            joining: JoinScope::from_stages(&arguments.stages, &mut true),
             backlog: InputBacklog::new(ctx.clone()),
             blocking_limits: builder.blocking_limits,
             custom: builder.custom,
@@ -366,13 +366,14 @@ impl Component {
         tenant: &Tenant,
         memory: &mut WorkingMemory,
     ) -> Result<(LokiPayload, CommitEffects), Refusal> {
-        let (sets, mut pending_blocks) =
-            (Rc::<sets::LabelSets>::default(), PendingBlocks::default());
+        let sets = Rc::<sets::LabelSets>::default();
+        let mut pending_blocks = PendingBlocks::default();
         let mut pass = PipelinePass::new(
             &mut pending_blocks,
             sets.clone(),
             StageMemory::Request(&mut *memory),
         );
+
         let mut changed = Vec::new();
         let mut run_chunk = |chunk: Vec<PipelineLine>| {
             let lines = self.pipeline.run(chunk, &mut pass);
@@ -382,10 +383,13 @@ impl Component {
             // Grouping by stream copies the labels, and the next component encodes the entries.
             pass.memory.charge(2 * (entries + sets.take_added_bytes()))
         };
-        let (mut chunk, mut bytes, mut origin) = (Vec::new(), 0, 0);
+
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        let mut origin = 0;
         'streams: for stream in loki.streams() {
             let overhead = line_overhead(stream);
-            for line in PipelineLine::of(stream, &sets, origin) {
+            for line in PipelineLine::from_stream(stream, &sets, origin) {
                 if bytes >= CHUNK_BYTES {
                     if !run_chunk(std::mem::take(&mut chunk)) {
                         break 'streams;
@@ -398,6 +402,7 @@ impl Component {
             origin += stream.entries.len();
         }
         run_chunk(chunk);
+
         let effects = self.effects(tenant, pass);
         memory.check()?;
         Ok((LokiPayload::gather(changed), effects))
@@ -405,13 +410,15 @@ impl Component {
 
     /// Stages a batch for the tenant's worker.
     async fn enqueue(&self, batch: &Batch, loki: &LokiPayload) -> Result<StagedWrites, Refusal> {
-        let (mut memory, mut records) = (self.ctx.working_memory(batch), Vec::new());
+        let mut memory = self.ctx.working_memory(batch);
+        let mut records = Vec::new();
         for (body, lines) in stored::write_chunks(loki) {
             // The WAL copies the records, and the worker reads them back.
             memory.reserve(3 * body.len())?;
             records.push((body, lines));
         }
-        let (mut staged, mut context) = (StagedWrites::nothing(), batch.context.clone());
+        let mut staged = StagedWrites::nothing();
+        let mut context = batch.context.clone();
         memory.attach_all(&mut context)?;
         for (body, lines) in records {
             staged.merge(
@@ -464,7 +471,7 @@ fn line_overhead(stream: &LokiStream) -> usize {
 }
 
 /// Runs `lines` through the pipeline and groups the result by stream.
-fn run(
+fn run_pipeline(
     pipeline: &StagePipeline,
     lines: Vec<PipelineLine>,
     pass: &mut PipelinePass<'_>,

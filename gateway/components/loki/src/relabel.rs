@@ -115,10 +115,10 @@ impl Processor for LogRelabeler {
         effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?;
-        let kept = self.apply(loki);
+        let relabeled = self.apply(loki);
         effects.add(&self.processed, loki.entries());
-        effects.add(&self.written, kept.entries());
-        batch.payload = Payload::Loki(kept);
+        effects.add(&self.written, relabeled.entries());
+        batch.payload = Payload::Loki(relabeled);
         Ok(())
     }
 }

@@ -118,8 +118,9 @@ impl Processor for SecretRedactor {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let rules = match arguments.gitleaks_config.as_str() {
             "" => rules::built_in(),
-            path => file::read(path).context("gitleaks_config")?,
+            path => file::read_rules(path).context("gitleaks_config")?,
         };
+
         let metric = |name, help| counter(ctx, name, help);
         let filter = SecretFilter {
             detector: SecretDetector::new(rules)?,
@@ -216,6 +217,7 @@ impl SecretFilter {
                     entries.push(entry);
                 }
             }
+
             let labels = stream.labels.clone();
             if !late.is_empty() {
                 let mut labels = labels.clone();
@@ -247,7 +249,8 @@ impl SecretFilter {
         let (findings, is_late) = self.detector.find(&entry.line, deadline);
         effects.add(&self.timed_out, u64::from(is_late));
         let mut entry = entry.clone();
-        entry.line = occurrences::redact(entry.line, &findings, |finding| self.mark(finding));
+        entry.line =
+            occurrences::redact_secrets(entry.line, &findings, |finding| self.mark(finding));
         for finding in findings {
             let category = RedactionLabels {
                 component_id: self.component_id.clone(),
@@ -289,11 +292,11 @@ mod tests {
     use super::*;
 
     /// A fake AWS access key, assembled at run time so that secret scanners ignore this file.
-    fn key() -> String {
+    fn fake_key() -> String {
         format!("AKIA{}", "Z7QWERTY2B3C4D5F")
     }
 
-    fn filtered(arguments: &str, line: &str) -> Vec<(String, String)> {
+    fn filter_line(arguments: &str, line: &str) -> Vec<(String, String)> {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.secretfilter.x", services);
@@ -318,9 +321,9 @@ mod tests {
 
     #[tokio::test]
     async fn redacts_as_configured() {
-        let line = format!("user {} logs in", key());
+        let line = format!("user {} logs in", fake_key());
         let only = |arguments: &str| {
-            let [(_, line)] = &filtered(arguments, &line)[..] else {
+            let [(_, line)] = &filter_line(arguments, &line)[..] else {
                 panic!("expected exactly one line");
             };
             line.clone()
@@ -335,8 +338,9 @@ mod tests {
 
     #[tokio::test]
     async fn timed_out_entries_are_labelled_or_dropped() {
-        let line = format!("user {}", key());
-        let slow = |more: &str| filtered(&format!("processing_timeout = \"1ns\"\n{more}"), &line);
+        let line = format!("user {}", fake_key());
+        let slow =
+            |more: &str| filter_line(&format!("processing_timeout = \"1ns\"\n{more}"), &line);
         assert_eq!(slow("")[0].0, "{job=\"a\"}");
         let marked = slow("label_timed_out = true");
         assert_eq!(marked[0].0, "{job=\"a\", secretfilter=\"timed-out\"}");

@@ -88,6 +88,7 @@ impl graph::Component for Component {
                 metrics,
             });
         }
+
         Ok(Self {
             ctx,
             drain_timeout: arguments.drain_timeout(),
@@ -139,28 +140,29 @@ impl Consumer for Component {
             let reservation = batch.context.reservation.clone();
             staged.reservations.extend(reservation);
             let mut memory = self.ctx.working_memory(&batch);
+
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
-            let mut made: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
+            let mut encoded: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
             let has_login = batch.context.metadata.has_tenant_from(TenantSource::Login)
                 && !batch.context.tenant.is_none();
-            for end in &self.endpoints {
-                let fallback = if has_login || end.tenant.is_none() {
+            for endpoint in &self.endpoints {
+                let fallback = if has_login || endpoint.tenant.is_none() {
                     &batch.context.tenant
                 } else {
-                    &end.tenant
+                    &endpoint.tenant
                 };
-                let key = (fallback.clone(), end.batch_bytes);
-                let bodies = match made.entry(key) {
-                    std::collections::btree_map::Entry::Occupied(made) => made.into_mut(),
-                    std::collections::btree_map::Entry::Vacant(place) => {
+                let key = (fallback.clone(), endpoint.batch_bytes);
+                let bodies = match encoded.entry(key) {
+                    std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
+                    std::collections::btree_map::Entry::Vacant(entry) => {
                         memory.reserve(
-                            2 * encode::repeated_label_bytes(loki.streams(), end.batch_bytes),
+                            2 * encode::repeated_label_bytes(loki.streams(), endpoint.batch_bytes),
                         )?;
-                        place.insert(self.make(loki, fallback, end.batch_bytes))
+                        entry.insert(self.encode(loki, fallback, endpoint.batch_bytes))
                     }
                 };
-                end.stage(bodies, &mut staged).await?;
+                endpoint.stage(bodies, &mut staged).await?;
             }
             Ok(staged)
         })
@@ -185,7 +187,7 @@ struct RejectedStream {
 
 impl Component {
     /// Encodes streams for an endpoint with this default tenant.
-    fn make(&self, loki: &LokiPayload, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
+    fn encode(&self, loki: &LokiPayload, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
         let mut encoder = PushEncoder::new(&self.external_labels, self.max_streams, bytes_max);
         for stream in loki.streams() {
             encoder.add(stream, fallback);
@@ -195,15 +197,19 @@ impl Component {
 }
 
 impl EndpointSender {
-    async fn stage(&self, made: &EncodedBatch, staged: &mut StagedWrites) -> Result<(), Refusal> {
-        for (tenant, body, items) in &made.requests {
+    async fn stage(
+        &self,
+        encoded: &EncodedBatch,
+        staged: &mut StagedWrites,
+    ) -> Result<(), Refusal> {
+        for (tenant, body, items) in &encoded.requests {
             let key = QueueKey {
                 signal: Signal::Logs,
                 tenant: tenant.clone(),
             };
             staged.merge(self.sender.stage_body(key, body.clone(), *items).await?);
         }
-        for rejected in &made.rejected {
+        for rejected in &encoded.rejected {
             let RejectedStream {
                 tenant,
                 reason,
@@ -213,9 +219,13 @@ impl EndpointSender {
             } = rejected;
             self.metrics.dropped(tenant, reason, *entries, *bytes);
         }
-        let rejected = made.rejected.iter().map(|rejected| rejected.entries).sum();
+        let rejected = encoded
+            .rejected
+            .iter()
+            .map(|rejected| rejected.entries)
+            .sum();
         staged.rejected = staged.rejected.max(rejected);
-        if let (None, Some(first)) = (&staged.rejection, made.rejected.first()) {
+        if let (None, Some(first)) = (&staged.rejection, encoded.rejected.first()) {
             staged.rejection = Some(first.message.clone());
         }
         Ok(())

@@ -251,6 +251,7 @@ impl Arguments {
             ("v8_enabled", self.v8_enabled),
             ("dotnet_enabled", self.dotnet_enabled),
         ];
+
         // One warning covers all interpreters.
         let no_interpreters = "has no effect: frames of Python, Ruby, Perl, PHP, Java, Node.js and \
                                .NET are shown as those of the interpreter";
@@ -265,6 +266,7 @@ impl Arguments {
                     .find(|(_, given)| *given == value)?;
                 Some((name, why))
             });
+
         let no_probes = "has no effect: only on-CPU time is profiled";
         let rest = [
             (
@@ -282,6 +284,7 @@ impl Arguments {
                 "has no effect with upload: upload debug information directly to Pyroscope",
             ),
         ];
+
         let rest = rest.into_iter().filter(|(_, is_set, _)| *is_set);
         let rest = rest.map(|(name, _, why)| (name, why));
         let all = wanted.into_iter().chain(rest);
@@ -361,33 +364,37 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (id, useless) = (self.ctx.id(), self.targets.useless);
+        let id = self.ctx.id();
+        let useless = self.targets.useless;
         if useless > 0 {
             tracing::warn!(
                 component = %id,
                 "skipping {useless} targets that specify neither a process nor a container"
             );
         }
-        let meters = EbpfMetrics::new(&self.ctx);
-        meters.targets.set(self.targets.labels().len() as i64);
-        let kept: Arc<ReloadState> = self.ctx.reload_state();
+        let metrics = EbpfMetrics::new(&self.ctx);
+        metrics.targets.set(self.targets.labels().len() as i64);
+        let state: Arc<ReloadState> = self.ctx.reload_state();
         if self.targets.labels().is_empty() {
-            kept.put(None);
+            state.put(None);
             stop.cancelled().await;
             return Ok(());
         }
-        let outlet = ScrapeOutput::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
+        let output = ScrapeOutput::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
         // Forwarding has one interval to finish; further snapshots are dropped, not queued.
         let (sender, mut receiver) = mpsc::channel(1);
-        let (this, token, dropped) = (self.clone(), stop.clone(), meters.dropped.clone());
+        let this = self.clone();
+        let token = stop.clone();
+        let dropped = metrics.dropped.clone();
         let sampling =
-            tokio::task::spawn_blocking(move || this.sample(&kept, &sender, &dropped, &token));
-        while let Some((taken, times)) = receiver.recv().await {
-            self.forward(taken, times, &outlet, &meters, &stop).await;
+            tokio::task::spawn_blocking(move || this.sample(&state, &sender, &dropped, &token));
+        while let Some((snapshot, times)) = receiver.recv().await {
+            self.forward(snapshot, times, &output, &metrics, &stop)
+                .await;
         }
         let ended = sampling.await.map_err(|error| error.to_string())?;
         Ok(ended.inspect_err(|_| {
-            meters.failed.inc();
+            metrics.failed.inc();
         })?)
     }
 }
@@ -396,18 +403,18 @@ impl Component {
     /// Reads samples until stopped. Runs on a dedicated thread.
     fn sample(
         &self,
-        kept: &ReloadState,
+        state: &ReloadState,
         sender: &mpsc::Sender<(ProfileSnapshot, Times)>,
         dropped: &Counter,
         stop: &CancellationToken,
     ) -> Result<(), String> {
         let arguments = &self.arguments;
         let with_threads = !matches!(arguments.comm.as_str(), "" | "none");
-        let left = kept
-            .put(None)
-            .filter(|left| left.rate == arguments.sample_rate && left.with_threads == with_threads);
-        let mut sampling = match left {
-            Some(left) => left,
+        let previous = state.put(None).filter(|previous| {
+            previous.rate == arguments.sample_rate && previous.with_threads == with_threads
+        });
+        let mut sampling = match previous {
+            Some(previous) => previous,
             None => SamplingSession {
                 profiler: Profiler::start(arguments.sample_rate, with_threads)
                     .map_err(|error| explain_start_error(&error))?,
@@ -416,6 +423,7 @@ impl Component {
                 since: Instant::now(),
             },
         };
+
         let pause = sampling.profiler.pause().min(PAUSE_MAX);
         loop {
             let is_stopping = stop.is_cancelled();
@@ -426,10 +434,11 @@ impl Component {
             sampling
                 .profiler
                 .read(|pid, container| self.targets.find(pid, container).is_some());
+
             let duration = sampling.since.elapsed();
             if is_stopping || duration >= arguments.collect_interval {
                 sampling.since += duration;
-                let taken = sampling.profiler.take();
+                let snapshot = sampling.profiler.take();
                 let times = Times {
                     taken: clock::nanoseconds().saturating_sub(duration.as_nanos() as u64),
                     duration: duration.as_nanos() as u64,
@@ -437,73 +446,77 @@ impl Component {
                 };
                 if is_stopping {
                     return sender
-                        .blocking_send((taken, times))
+                        .blocking_send((snapshot, times))
                         .map_err(|error| error.to_string());
                 }
-                if sender.try_send((taken, times)).is_err() {
+                if sender.try_send((snapshot, times)).is_err() {
                     dropped.inc();
                 }
             }
             std::thread::sleep(pause);
         }
-        kept.put(Some(sampling));
+
+        state.put(Some(sampling));
         Ok(())
     }
 
     async fn forward(
         self: &Arc<Self>,
-        taken: ProfileSnapshot,
+        snapshot: ProfileSnapshot,
         times: Times,
-        outlet: &ScrapeOutput,
-        meters: &EbpfMetrics,
+        output: &ScrapeOutput,
+        metrics: &EbpfMetrics,
         stop: &CancellationToken,
     ) {
-        meters.lost.inc_by(taken.lost);
-        self.ctx.report(health(&taken));
+        metrics.lost.inc_by(snapshot.lost);
+        self.ctx.report(snapshot_health(&snapshot));
+
         let this = self.clone();
         let period = Duration::from_secs(1) / self.arguments.sample_rate;
         let work = move || {
-            let made = profiles::make(
-                &taken,
+            let encoded = profiles::encode_by_target(
+                &snapshot,
                 &this.targets,
                 this.arguments.render_options(),
                 times,
                 period,
             );
-            let pack = |made: EncodedProfile| {
+            let compress = |encoded: EncodedProfile| {
                 (
-                    made.target,
-                    made.samples,
-                    Codec::Gzip.compress(&made.profile),
+                    encoded.target,
+                    encoded.samples,
+                    Codec::Gzip.compress(&encoded.profile),
                 )
             };
-            made.into_iter().map(pack).collect::<Vec<_>>()
+            encoded.into_iter().map(compress).collect::<Vec<_>>()
         };
         // Compression is slow even for small profiles, so always offload it.
-        let Ok(made) = offload(usize::MAX, work).await else {
+        let Ok(encoded) = offload(usize::MAX, work).await else {
             return;
         };
-        if made.is_empty() {
+        if encoded.is_empty() {
             return;
         }
-        let mut profiles = Vec::with_capacity(made.len());
+
+        let mut profiles = Vec::with_capacity(encoded.len());
         let mut length = 0;
-        for (target, samples, bytes) in made {
+        for (target, samples, bytes) in encoded {
             let labels = self.targets.labels()[target].clone();
-            meters.count(labels.get(SERVICE_NAME), samples, &bytes);
+            metrics.count(labels.get(SERVICE_NAME), samples, &bytes);
             length += bytes.len() as u64;
             let id = String::new();
             let content = ProfileContent::Pprof { id, bytes };
             profiles.push(LabeledProfile { labels, content });
         }
+
         let count = profiles.len() as u64;
         let batch = Batch {
             context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(profiles)),
         };
-        let patience = self.arguments.collect_interval;
-        if let Err(refusal) = outlet.forward(&batch, length, patience, stop).await {
-            meters.dropped.inc_by(count);
+        let max_wait = self.arguments.collect_interval;
+        if let Err(refusal) = output.forward(&batch, length, max_wait, stop).await {
+            metrics.dropped.inc_by(count);
             let component = self.ctx.id();
             tracing::error!(%component, "dropping {count} profiles because no downstream component accepted them: {refusal}");
         }
@@ -513,14 +526,14 @@ impl Component {
 impl ReloadState {
     /// Stores a session and returns the previous one.
     fn put(&self, sampling: Option<SamplingSession>) -> Option<SamplingSession> {
-        let mut kept = self.0.lock();
-        std::mem::replace(&mut *kept, sampling)
+        let mut state = self.0.lock();
+        std::mem::replace(&mut *state, sampling)
     }
 }
 
 /// Derives component health from a snapshot.
-fn health(taken: &ProfileSnapshot) -> Health {
-    match taken.namespace_problem() {
+fn snapshot_health(snapshot: &ProfileSnapshot) -> Health {
+    match snapshot.namespace_problem() {
         Some(problem) => Health::unhealthy(problem),
         None => Health::healthy("collecting CPU samples"),
     }
@@ -551,6 +564,7 @@ impl EbpfMetrics {
         let metrics = ctx.services().metrics();
         let sessions = "Number of profiling sessions started";
         counter(ctx, "pyroscope_ebpf_profiling_sessions", sessions).inc();
+
         Self {
             component_id: ctx.id().to_string(),
             targets: gauge(
@@ -604,7 +618,7 @@ mod tests {
 
     use super::*;
 
-    fn taken(outside: u64) -> ProfileSnapshot {
+    fn sample_snapshot(outside: u64) -> ProfileSnapshot {
         ProfileSnapshot {
             frames: Vec::new(),
             profiles: Vec::new(),
@@ -641,7 +655,14 @@ mod tests {
         for word in ["PERFMON", "seccomp", "perf_event_paranoid"] {
             assert!(why.contains(word), "{why}");
         }
-        assert!(health(&taken(1)).message.contains("hostPID"));
-        assert_eq!(health(&taken(0)).message, "collecting CPU samples");
+        assert!(
+            snapshot_health(&sample_snapshot(1))
+                .message
+                .contains("hostPID")
+        );
+        assert_eq!(
+            snapshot_health(&sample_snapshot(0)).message,
+            "collecting CPU samples"
+        );
     }
 }

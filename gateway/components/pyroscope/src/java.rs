@@ -235,7 +235,7 @@ impl graph::Component for Component {
         let recorder = JfrRecorder {
             profiler,
             config: &arguments.profiling_config,
-            outlet: ScrapeOutput::new(&self.ctx, fanout(&arguments.forward_to)),
+            output: ScrapeOutput::new(&self.ctx, fanout(&arguments.forward_to)),
             forwarded: counter(
                 &self.ctx,
                 "pyroscope_forwarded_entries",
@@ -245,7 +245,7 @@ impl graph::Component for Component {
         };
         let recordings = processes
             .into_iter()
-            .map(|(pid, target)| recorder.follow(pid, labels(target), &stop));
+            .map(|(pid, target)| recorder.follow(pid, profile_labels(target), &stop));
         join_all(recordings).await;
         stop.cancelled().await;
         Ok(())
@@ -256,17 +256,17 @@ impl Component {
     /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
     /// configuration works on hosts without it.
     async fn profiler(&self, stop: &CancellationToken) -> Option<AsyncProfiler> {
-        let mut said = String::new();
+        let mut last_error = String::new();
         loop {
             match AsyncProfiler::find(&self.arguments.dist).map_err(|error| error.to_string()) {
                 Ok(profiler) => {
                     self.ctx.report(Health::healthy("profiling processes"));
                     return Some(profiler);
                 }
-                Err(why) if why != said => {
+                Err(why) if why != last_error => {
                     tracing::error!(component = %self.ctx.id(), "{why}");
                     self.ctx.report(Health::unhealthy(why.clone()));
-                    said = why;
+                    last_error = why;
                 }
                 Err(_) => {}
             }
@@ -281,7 +281,7 @@ impl Component {
 struct JfrRecorder<'r> {
     profiler: AsyncProfiler,
     config: &'r ProfilingConfig,
-    outlet: ScrapeOutput,
+    output: ScrapeOutput,
     forwarded: Counter,
     ctx: &'r ComponentContext,
 }
@@ -289,7 +289,7 @@ struct JfrRecorder<'r> {
 impl JfrRecorder<'_> {
     /// Records repeatedly until the process exits.
     async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
-        let mut said = String::new();
+        let mut last_error = String::new();
         while !stop.is_cancelled() {
             let recorded = self.record(pid, &labels, stop).await;
             if !files::is_there(pid) {
@@ -299,16 +299,16 @@ impl JfrRecorder<'_> {
                 Ok(()) => Duration::ZERO,
                 Err(why) => {
                     let message = format!("failed to profile process {pid}: {why}");
-                    if message != said {
+                    if message != last_error {
                         tracing::error!("{message}");
                         self.ctx.report(Health::unhealthy(message.clone()));
-                        said = message;
+                        last_error = message;
                     }
                     PAUSE
                 }
             };
-            if pause.is_zero() && !said.is_empty() {
-                said.clear();
+            if pause.is_zero() && !last_error.is_empty() {
+                last_error.clear();
                 self.ctx.report(Health::healthy("profiling processes"));
             }
             let _ = timeout(pause, stop.cancelled()).await;
@@ -333,14 +333,14 @@ impl JfrRecorder<'_> {
             since.unwrap_or_default().as_secs()
         };
         let times = (seconds(from), seconds(SystemTime::now()));
-        let profile = profile(labels, &bytes, times, self.config.sample_rate);
+        let profile = wrap_recording(labels, &bytes, times, self.config.sample_rate);
         let length = profile.content.bytes().len() as u64;
         let batch = Batch {
             context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         // The next recording waits, because this one is not stored anywhere else.
-        let taken = self.outlet.forward(&batch, length, interval, stop).await;
+        let taken = self.output.forward(&batch, length, interval, stop).await;
         taken.context("dropping a recording because no downstream component accepted it")?;
         self.forwarded.inc();
         Ok(())
@@ -348,12 +348,12 @@ impl JfrRecorder<'_> {
 }
 
 /// Returns the labels of a target's profiles.
-fn labels(target: &Target) -> Labels {
+fn profile_labels(target: &Target) -> Labels {
     let shown = target.iter();
     let shown = shown.filter(|(name, value)| !name.starts_with("__") && !value.is_empty());
     let mut labels: Labels = shown.collect();
     if labels.get(SERVICE_NAME).is_none() {
-        labels.set(SERVICE_NAME, service::name(target, "java/"));
+        labels.set(SERVICE_NAME, service::infer_name(target, "java/"));
     }
     let service = labels.get(SERVICE_NAME).unwrap_or_default().to_owned();
     labels.set(NAME, service);
@@ -369,7 +369,7 @@ fn labels(target: &Target) -> Labels {
 }
 
 /// Wraps a recording in a Pyroscope ingest request.
-fn profile(
+fn wrap_recording(
     labels: &Labels,
     recording: &[u8],
     (from, until): (u64, u64),
@@ -401,7 +401,7 @@ mod tests {
 
     use super::*;
 
-    fn options(config: &str) -> Result<String, String> {
+    fn profiler_options(config: &str) -> Result<String, String> {
         let text = format!("forward_to = []\ntargets = []\nprofiling_config {{\n{config}\n}}");
         let arguments = decode::<Arguments>(&text)?;
         Ok(arguments.profiling_config.options().join(" "))
@@ -418,14 +418,14 @@ mod tests {
             ("cpu = false\nalloc = \"\"", "--lock 10ms -L INFO"),
             ("custom_arguments = [\"-e\", \"cpu,alloc\"]", "-e cpu,alloc"),
         ] {
-            assert_eq!(options(config).unwrap(), expected, "{config}");
+            assert_eq!(profiler_options(config).unwrap(), expected, "{config}");
         }
         for (bad, part) in [
             ("sample_rate = 0", "above zero"),
             ("interval = \"10ms\"", "a second"),
             ("alloc = \"\"\ntlab = true", "needs alloc to be set"),
         ] {
-            let error = options(bad).unwrap_err();
+            let error = profiler_options(bad).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }
@@ -438,7 +438,7 @@ mod tests {
             ("__meta_kubernetes_pod_container_name", "cart"),
             ("zone", "a"),
         ]);
-        let labels = labels(&target);
+        let labels = profile_labels(&target);
         assert_eq!(labels.get(SERVICE_NAME), Some("java/shop/cart"));
         assert_eq!((labels.get("zone"), labels.get(PID)), (Some("a"), None));
     }

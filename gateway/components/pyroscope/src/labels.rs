@@ -31,7 +31,7 @@ const SHOWN_BYTES: usize = 50;
 ///
 /// # Errors
 /// A message that describes the invalid name.
-pub(super) fn read(text: &str) -> Result<Labels, ComponentError> {
+pub(super) fn parse_name(text: &str) -> Result<Labels, ComponentError> {
     let (name, rest) = text.split_once('{').unwrap_or((text, ""));
     let name = name.trim();
     let is_name = |character: char| is_label(character) || matches!(character, '-' | '/');
@@ -39,7 +39,7 @@ pub(super) fn read(text: &str) -> Result<Labels, ComponentError> {
         return Err("the service name is missing".into());
     }
     if !name.chars().all(is_name) {
-        return Err(format!("{:?} is not a valid service name", cut(name)).into());
+        return Err(format!("{:?} is not a valid service name", truncate_text(name)).into());
     }
     let mut labels: Labels = [(NAME, name)].into_iter().collect();
     let inside = rest.split('}').next().unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn read(text: &str) -> Result<Labels, ComponentError> {
 }
 
 /// Formats labels as a `name` parameter, starting with the service name.
-pub(super) fn write(labels: &Labels) -> String {
+pub(super) fn format_name(labels: &Labels) -> String {
     let service = labels.get(SERVICE_NAME).or(labels.get(NAME));
     let rest = labels
         .iter()
@@ -76,24 +76,24 @@ pub(super) fn with_service(mut labels: Labels) -> Labels {
 }
 
 /// Returns the labels to send to Pyroscope, including external labels.
-pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
-    let kept = labels.iter().filter(|(name, value)| {
+pub(super) fn exported_labels(labels: &Labels, external: &Labels) -> Labels {
+    let public = labels.iter().filter(|(name, value)| {
         !value.is_empty() && (!name.starts_with(INTERNAL) || matches!(*name, NAME | DELTA))
     });
-    kept.chain(external.iter()).collect()
+    public.chain(external.iter()).collect()
 }
 
 /// Checks that Pyroscope would accept these labels.
 ///
 /// # Errors
 /// A message that describes the invalid name.
-pub(super) fn check(labels: &Labels) -> Result<(), ComponentError> {
+pub(super) fn check_names(labels: &Labels) -> Result<(), ComponentError> {
     if labels.is_empty() {
         return Err("the profile has no labels; a service name is required".into());
     }
     for (name, _) in labels.iter() {
         if name.is_empty() || !name.chars().all(is_label) {
-            return Err(format!("{:?} is not a valid label name", cut(name)).into());
+            return Err(format!("{:?} is not a valid label name", truncate_text(name)).into());
         }
     }
     Ok(())
@@ -111,7 +111,7 @@ pub(super) fn check_size<'l>(
             return Err(format!("the profile has more than {LABELS_MAX} labels").into());
         }
         if name.len().max(value.len()) > LABEL_BYTES_MAX {
-            let name = cut(name);
+            let name = truncate_text(name);
             return Err(
                 format!("profile label {name:?} is longer than {LABEL_BYTES_MAX} bytes").into(),
             );
@@ -124,7 +124,7 @@ fn is_label(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '_' | '.')
 }
 
-fn cut(text: &str) -> &str {
+fn truncate_text(text: &str) -> &str {
     &text[..text.floor_char_boundary(SHOWN_BYTES)]
 }
 
@@ -132,7 +132,7 @@ fn cut(text: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> Labels {
+    fn labels_from(pairs: &[(&str, &str)]) -> Labels {
         pairs.iter().copied().collect()
     }
 
@@ -146,39 +146,42 @@ mod tests {
                 &[("__name__", "app"), ("a", "b=c"), ("d.e", "f g")],
             ),
         ] {
-            assert_eq!(read(text).unwrap(), labels(expected), "{text}");
+            assert_eq!(parse_name(text).unwrap(), labels_from(expected), "{text}");
         }
         for (text, reason) in [("", "missing"), ("a b", "not a valid service name")] {
-            let error = read(text).unwrap_err().to_string();
+            let error = parse_name(text).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
     }
 
     #[test]
     fn a_name_is_written_with_the_service_in_front() {
-        let read = with_service(read("app{region=eu}").unwrap());
-        assert_eq!(write(&read), "app{region=eu,service_name=app}");
-        let named = labels(&[("__name__", "app.cpu"), ("service_name", "shop")]);
+        let read = with_service(parse_name("app{region=eu}").unwrap());
+        assert_eq!(format_name(&read), "app{region=eu,service_name=app}");
+        let named = labels_from(&[("__name__", "app.cpu"), ("service_name", "shop")]);
         let named = with_service(named);
-        assert_eq!(write(&named), "shop{app_name=app.cpu,service_name=shop}");
+        assert_eq!(
+            format_name(&named),
+            "shop{app_name=app.cpu,service_name=shop}"
+        );
     }
 
     #[test]
     fn internal_labels_are_removed() {
-        let all = labels(&[
+        let all = labels_from(&[
             ("__address__", "h:1"),
             ("__delta__", "false"),
             ("__name__", "memory"),
             ("empty", ""),
             ("env", "a"),
         ]);
-        let shown = shown(&all, &labels(&[("env", "b"), ("zone", "c")]));
+        let shown = exported_labels(&all, &labels_from(&[("env", "b"), ("zone", "c")]));
         let expected = r#"{__delta__="false", __name__="memory", env="b", zone="c"}"#;
         assert_eq!(shown.to_string(), expected);
-        check(&shown).unwrap();
-        assert!(check(&Labels::default()).is_err());
+        check_names(&shown).unwrap();
+        assert!(check_names(&Labels::default()).is_err());
         assert!(
-            check(&labels(&[("a-b", "c")]))
+            check_names(&labels_from(&[("a-b", "c")]))
                 .unwrap_err()
                 .to_string()
                 .contains("a-b")

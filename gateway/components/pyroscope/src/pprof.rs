@@ -26,7 +26,10 @@ pub(super) struct ValidatedProfile {
 ///
 /// # Errors
 /// If it is malformed or too large, or the memory budget is exhausted.
-pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<ValidatedProfile, Refusal> {
+pub(super) fn validate_profile(
+    profile: &Bytes,
+    memory: &MemoryBudget,
+) -> Result<ValidatedProfile, Refusal> {
     let codec = if profile.starts_with(GZIP) {
         Codec::Gzip
     } else {

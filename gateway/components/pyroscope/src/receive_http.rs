@@ -92,10 +92,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
+        let http = &self.arguments.http;
+        let tenant = self.arguments.tenant.as_ref();
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
-        let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
-        http.serve(&self.ctx, IngestService { entrance }, stop)
+        let push_ingest = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
+        http.serve(&self.ctx, IngestService { push_ingest }, stop)
             .await
     }
 }

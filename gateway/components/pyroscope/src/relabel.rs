@@ -91,6 +91,7 @@ impl Processor for ProfileRelabeler {
                 "Number of relabel cache misses",
             ),
         ];
+
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,
             processed: metric(
@@ -126,12 +127,13 @@ impl Processor for ProfileRelabeler {
         _: &ComponentContext,
         effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let kept = self.apply(batch.payload.pyroscope()?);
-        let (came, written) = (batch.items(), kept.len() as u64);
-        effects.add(&self.processed, came);
+        let relabeled = self.apply(batch.payload.pyroscope()?);
+        let received = batch.items();
+        let written = relabeled.len() as u64;
+        effects.add(&self.processed, received);
         effects.add(&self.written, written);
-        effects.add(&self.dropped, came - written);
-        batch.payload = Payload::Pyroscope(PyroscopePayload::new(kept));
+        effects.add(&self.dropped, received - written);
+        batch.payload = Payload::Pyroscope(PyroscopePayload::new(relabeled));
         Ok(())
     }
 }
@@ -148,8 +150,8 @@ impl ProfileRelabeler {
                 content: profile.content.clone(),
             })
         });
-        let kept = profiles.collect();
+        let relabeled = profiles.collect();
         self.known.set(relabelling.known() as i64);
-        kept
+        relabeled
     }
 }

@@ -97,6 +97,7 @@ impl Arguments {
                 "must be \"http\" or \"https\"",
             ));
         }
+
         if !self.profiling_config.kinds().iter().any(|kind| kind.lasts) {
             return Ok(());
         }
@@ -105,6 +106,7 @@ impl Arguments {
             let why = "is too short to record a delta profile; use at least 2s";
             return Err(ArgumentError::new("scrape_interval", why));
         }
+
         let longest = self.scrape_interval - SECOND;
         let why = match self.delta_profiling_duration {
             Some(time) if time <= SECOND => "is too short; use more than 1s",
@@ -137,7 +139,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (targets, faults) = target::resolve(&arguments);
+        let (targets, faults) = target::resolve_targets(&arguments);
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
@@ -168,7 +170,8 @@ impl graph::Component for Component {
             &self.ctx,
         ));
         schedule::report(&self.ctx, &self.faults);
-        let (statuses, clustering) = (self.statuses.clone(), self.arguments.clustering.as_ref());
+        let statuses = self.statuses.clone();
+        let clustering = self.arguments.clustering.as_ref();
         schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
         Ok(())
     }

@@ -16,7 +16,7 @@ mod metrics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use backend::{PyroscopeBackend, ingest};
+use backend::{PyroscopeBackend, ingest_metadata};
 use bytes::Bytes;
 use engine::{
     batch::{
@@ -60,7 +60,7 @@ impl Arguments {
         if external.is_empty() {
             Ok(())
         } else {
-            labels::check(&external).map_err(|why| ArgumentError::new("external_labels", why))
+            labels::check_names(&external).map_err(|why| ArgumentError::new("external_labels", why))
         }
     }
 }
@@ -80,6 +80,7 @@ impl graph::Component for Component {
         let endpoints = &arguments.endpoints;
         let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
         let pauses = Arc::default();
+
         let sender = |(number, endpoint): (usize, &PushEndpoint)| {
             let metrics = WriteMetrics::new(
                 &ctx,
@@ -95,6 +96,7 @@ impl graph::Component for Component {
                 codec: Codec::Identity,
                 context_keys: Vec::new(),
             };
+
             let backend = Arc::new(PyroscopeBackend::new(endpoint, metrics)?);
             admit(&ctx, &*backend)?;
             let sender = QueueSender::for_family(
@@ -106,6 +108,7 @@ impl graph::Component for Component {
             );
             Ok(sender.sharing(&pauses))
         };
+
         let senders: Result<Vec<QueueSender>, ComponentError> =
             endpoints.iter().enumerate().map(sender).collect();
         Ok(Self {
@@ -157,7 +160,8 @@ impl Consumer for Component {
                     // All endpoints share one body, which the WAL stores once.
                     Ok((headers, body)) => {
                         for sender in &self.senders {
-                            let (key, body) = (key.clone(), body.clone());
+                            let key = key.clone();
+                            let body = body.clone();
                             staged.merge(sender.stage_alone(key, body, &headers).await?);
                         }
                     }
@@ -178,10 +182,10 @@ impl Component {
     /// # Errors
     /// If the profile's labels are invalid.
     fn request(&self, profile: &LabeledProfile) -> Result<(RequestMetadata, Bytes), String> {
-        labels::check(&profile.labels).map_err(|error| error.to_string())?;
+        labels::check_names(&profile.labels).map_err(|error| error.to_string())?;
         match &profile.content {
             ProfileContent::Pprof { id, bytes } => {
-                let labels = labels::shown(&profile.labels, &self.external_labels);
+                let labels = labels::exported_labels(&profile.labels, &self.external_labels);
                 let profile = protos::pyroscope::Profile { id, bytes };
                 let body = protos::pyroscope::write(labels.iter(), &profile);
                 Ok((RequestMetadata::default(), body.into()))
@@ -191,9 +195,10 @@ impl Component {
                 content_type,
                 body,
             } => {
-                let (own, external) = (profile.labels.iter(), self.external_labels.iter());
+                let own = profile.labels.iter();
+                let external = self.external_labels.iter();
                 let labels: Labels = own.chain(external).collect();
-                let headers = ingest(&labels::write(&labels), query, content_type);
+                let headers = ingest_metadata(&labels::format_name(&labels), query, content_type);
                 Ok((headers, body.clone()))
             }
         }
@@ -204,7 +209,7 @@ impl Component {
 mod tests {
     use super::*;
 
-    fn arguments(text: &str) -> Result<Arguments, String> {
+    fn decode_arguments(text: &str) -> Result<Arguments, String> {
         support::testing::decode(text)
     }
 
@@ -221,10 +226,10 @@ mod tests {
             ),
             ("external_labels = {\"a-b\" = \"c\"}", "external_labels"),
         ] {
-            let error = arguments(text).unwrap_err();
+            let error = decode_arguments(text).unwrap_err();
             assert!(error.contains(argument), "{text}: {error}");
         }
         let good = "external_labels = {env = \"a\"}\nendpoint {\n url = \"http://a:4040\"\n}";
-        assert!(arguments(good).is_ok());
+        assert!(decode_arguments(good).is_ok());
     }
 }

@@ -97,8 +97,8 @@ impl Charset {
             return read;
         };
         let letter = |letter: char| {
-            let place = u32::from(letter).checked_sub(FIRST);
-            let found = place.and_then(|place| page.get(usize::try_from(place).ok()?));
+            let index = u32::from(letter).checked_sub(FIRST);
+            let found = index.and_then(|index| page.get(usize::try_from(index).ok()?));
             found.copied().unwrap_or(letter)
         };
         read.chars().map(letter).collect()

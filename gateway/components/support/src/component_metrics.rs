@@ -14,7 +14,7 @@ pub struct ComponentLabels {
 
 impl ComponentLabels {
     /// Returns the labels for this component.
-    pub fn of(ctx: &ComponentContext) -> Self {
+    pub fn new(ctx: &ComponentContext) -> Self {
         Self {
             component_id: ctx.id().to_string(),
         }
@@ -24,13 +24,13 @@ impl ComponentLabels {
 /// Returns this component's counter in the family `name`.
 pub fn counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
     let family: Family<ComponentLabels, Counter> = ctx.services().metrics().family(name, help);
-    family.get_or_create(&ComponentLabels::of(ctx)).clone()
+    family.get_or_create(&ComponentLabels::new(ctx)).clone()
 }
 
 /// Returns this component's gauge in the family `name`.
 pub fn gauge(ctx: &ComponentContext, name: &'static str, help: &str) -> Gauge {
     let family: Family<ComponentLabels, Gauge> = ctx.services().metrics().family(name, help);
-    family.get_or_create(&ComponentLabels::of(ctx)).clone()
+    family.get_or_create(&ComponentLabels::new(ctx)).clone()
 }
 
 /// Returns this component's counter of forwarded samples.

@@ -133,8 +133,8 @@ impl DockerHost {
                 }
                 Docker::connect_with_unix(path, seconds, API_DEFAULT_VERSION)
             }
-            Self::Tcp(place) => {
-                Docker::connect_with_http(&format!("tcp://{place}"), seconds, API_DEFAULT_VERSION)
+            Self::Tcp(address) => {
+                Docker::connect_with_http(&format!("tcp://{address}"), seconds, API_DEFAULT_VERSION)
             }
             Self::Http(uri) => {
                 let client = client.clone();
@@ -148,15 +148,16 @@ impl DockerHost {
                         response.map_err(|error| Error::from(io::Error::other(error.to_string())))
                     }
                 };
-                let place = Some(uri.to_string().trim_end_matches('/').to_owned());
+                let address = Some(uri.to_string().trim_end_matches('/').to_owned());
                 Docker::connect_with_custom_transport(
                     transport,
-                    place,
+                    address,
                     seconds,
                     API_DEFAULT_VERSION,
                 )
             }
         };
+
         docker
             .map(DockerClient)
             .map_err(|error| DockerError::Client(Box::new(error)))

@@ -26,24 +26,26 @@ const EXACT: usize = 3;
 /// # Errors
 /// Fails if the syntax is invalid.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    let wrong = || DurationError(text.to_owned());
+    let invalid = || DurationError(text.to_owned());
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let (mut rest, mut units, mut sum) = (text, &UNITS[..], 0u64);
+    let mut rest = text;
+    let mut units = &UNITS[..];
+    let mut sum = 0u64;
     while !rest.is_empty() || units.len() == UNITS.len() {
-        let digits = rest.find(|letter: char| !letter.is_ascii_digit());
-        let (number, tail) = rest.split_at(digits.ok_or_else(wrong)?);
-        let end = tail.find(|letter: char| letter.is_ascii_digit());
+        let digits = rest.find(|character: char| !character.is_ascii_digit());
+        let (number, tail) = rest.split_at(digits.ok_or_else(invalid)?);
+        let end = tail.find(|character: char| character.is_ascii_digit());
         let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
-        let place = units.iter().position(|(name, _)| *name == unit);
-        let place = place.ok_or_else(wrong)?;
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        let part = number.checked_mul(units[place].1);
+        let unit_index = units.iter().position(|(name, _)| *name == unit);
+        let unit_index = unit_index.ok_or_else(invalid)?;
+        let number: u64 = number.parse().map_err(|_| invalid())?;
+        let part = number.checked_mul(units[unit_index].1);
         sum = part
             .and_then(|part| sum.checked_add(part))
-            .ok_or_else(wrong)?;
-        (rest, units) = (tail, &units[place + 1..]);
+            .ok_or_else(invalid)?;
+        (rest, units) = (tail, &units[unit_index + 1..]);
     }
     Ok(Duration::from_millis(sum))
 }
@@ -55,9 +57,9 @@ pub fn format(duration: Duration) -> String {
         return "0s".to_owned();
     }
     let mut text = String::new();
-    for (place, (unit, milliseconds)) in UNITS.into_iter().enumerate() {
+    for (unit_index, (unit, milliseconds)) in UNITS.into_iter().enumerate() {
         let is_whole = rest.is_multiple_of(milliseconds);
-        if rest >= milliseconds && (place >= EXACT || is_whole) {
+        if rest >= milliseconds && (unit_index >= EXACT || is_whole) {
             text.push_str(&format!("{}{unit}", rest / milliseconds));
             rest %= milliseconds;
         }

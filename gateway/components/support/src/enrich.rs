@@ -23,7 +23,7 @@ impl TargetMatcher {
         labels: &[String],
     ) -> Self {
         let found = targets.iter().filter_map(|target| {
-            let values = values(match_labels.keys(), |name| target.get(name))?;
+            let values = label_values(match_labels.keys(), |name| target.get(name))?;
             Some((values, target.clone()))
         });
         Self {
@@ -38,7 +38,8 @@ impl TargetMatcher {
         &self,
         get: impl Fn(&str) -> Option<&'a str>,
     ) -> impl Iterator<Item = (&str, &str)> {
-        let target = values(self.names.iter(), get).and_then(|values| self.targets.get(&values));
+        let target =
+            label_values(self.names.iter(), get).and_then(|values| self.targets.get(&values));
         let labels = target.into_iter().flat_map(Target::iter);
         labels.filter(|(name, _)| {
             self.labels.is_empty() || self.labels.iter().any(|copied| copied == name)
@@ -47,7 +48,7 @@ impl TargetMatcher {
 }
 
 /// Returns the values of the labels, or `None` if any is missing.
-fn values<'n, 'a>(
+fn label_values<'n, 'a>(
     names: impl Iterator<Item = &'n String>,
     get: impl Fn(&str) -> Option<&'a str>,
 ) -> Option<Vec<String>> {

@@ -169,13 +169,13 @@ impl AuthHandler {
     }
 
     /// Creates the handler of a storage component.
-    pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
+    pub fn of_storage(component: &Arc<str>, directory: Option<PathBuf>) -> Self {
         let component = component.clone();
         Self(Arc::new(AuthCapabilities {
             component,
             client: None,
             server: None,
-            storage: Some(folder),
+            storage: Some(directory),
         }))
     }
 
@@ -207,8 +207,8 @@ impl AuthHandler {
     /// If this is not a storage handler.
     pub fn storage(&self) -> Result<Option<&Path>, HandlerError> {
         let storage = self.0.storage.as_ref();
-        let folder = storage.ok_or_else(|| self.lacks("storage"))?;
-        Ok(folder.as_deref())
+        let directory = storage.ok_or_else(|| self.lacks("storage"))?;
+        Ok(directory.as_deref())
     }
 
     fn lacks(&self, capability: &'static str) -> HandlerError {

@@ -421,7 +421,7 @@ mod tests {
         }
     }
 
-    async fn identify(
+    async fn identify_client(
         rule: &ClientIdentifier,
         pairs: &[(&'static str, &str)],
     ) -> Result<ClientIdentity, Refusal> {
@@ -431,36 +431,44 @@ mod tests {
         rule.identify_headers(&pairs.collect()).await
     }
 
-    fn anonymous(include_metadata: bool, header: Option<HeaderName>) -> ClientIdentifier {
+    fn anonymous_identifier(
+        include_metadata: bool,
+        header: Option<HeaderName>,
+    ) -> ClientIdentifier {
         ClientIdentifier::new(None, include_metadata, header).unwrap()
     }
 
     #[tokio::test]
     async fn tenant_header_is_used_only_where_it_is_trusted() {
         let sent = [("x-scope-orgid", "a"), ("x-tenant", "b")];
-        let untrusted = identify(&anonymous(false, None), &sent).await;
+        let untrusted = identify_client(&anonymous_identifier(false, None), &sent).await;
         assert_eq!(untrusted, Ok(ClientIdentity::default()));
-        let sender = identify(&anonymous(true, None), &sent).await.unwrap();
+        let sender = identify_client(&anonymous_identifier(true, None), &sent)
+            .await
+            .unwrap();
         assert_eq!(sender.tenant.as_str(), "a");
         assert!(sender.metadata.values("X-Tenant").eq(["b"]));
-        let custom = anonymous(false, Some(HeaderName::from_static("x-tenant")));
-        let sender = identify(&custom, &sent).await.unwrap();
+        let custom = anonymous_identifier(false, Some(HeaderName::from_static("x-tenant")));
+        let sender = identify_client(&custom, &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "b");
         assert!(sender.metadata.iter().eq([("x-tenant", "b")]));
     }
 
     #[tokio::test]
     async fn invalid_tenant_names_are_refused() {
-        let rule = anonymous(false, Some(TENANT_HEADER));
+        let rule = anonymous_identifier(false, Some(TENANT_HEADER));
         for value in ["a|b", "..", "a/b", &"x".repeat(151)] {
-            let refusal = identify(&rule, &[("x-scope-orgid", value)])
+            let refusal = identify_client(&rule, &[("x-scope-orgid", value)])
                 .await
                 .unwrap_err();
             assert_eq!((refusal.reason, refusal.is_retryable()), ("tenant", false));
         }
         let twice = [("x-scope-orgid", "a"), ("x-scope-orgid", "b")];
-        assert!(identify(&rule, &twice).await.is_err());
-        assert_eq!(identify(&rule, &[]).await, Ok(ClientIdentity::default()));
+        assert!(identify_client(&rule, &twice).await.is_err());
+        assert_eq!(
+            identify_client(&rule, &[]).await,
+            Ok(ClientIdentity::default())
+        );
     }
 
     #[tokio::test]
@@ -474,7 +482,7 @@ mod tests {
             ("edge", "b", Ok("b")),
             ("edge", "", Ok("edge")),
         ] {
-            let sender = identify(&rule, &[("user", user), ("x-scope-orgid", header)]).await;
+            let sender = identify_client(&rule, &[("user", user), ("x-scope-orgid", header)]).await;
             let tenant = sender.as_ref().map(|sender| sender.tenant.as_str());
             assert_eq!(
                 tenant.map_err(|refusal| refusal.kind),
@@ -487,7 +495,7 @@ mod tests {
         }
         let ignores_header = ClientIdentifier::new(Some(&auth), false, None).unwrap();
         let sent = [("user", "edge"), ("x-scope-orgid", "b")];
-        let sender = identify(&ignores_header, &sent).await.unwrap();
+        let sender = identify_client(&ignores_header, &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "edge");
     }
 }

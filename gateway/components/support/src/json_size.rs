@@ -5,7 +5,9 @@ pub const VALUE_BYTES: u64 = 96;
 
 /// The approximate bytes that `json` takes as Rust structs, strings and collections.
 pub fn parsed_size(json: &[u8]) -> u64 {
-    let (mut values, mut in_string, mut is_escaped) = (0, false, false);
+    let mut values = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -150,6 +150,7 @@ impl<'t> LabelTokenizer<'t> {
                 return Ok(labels.into_iter().collect());
             }
         }
+
         self.expect("{")?;
         while !self.consume("}") {
             let name = match self.quoted()? {
@@ -163,6 +164,7 @@ impl<'t> LabelTokenizer<'t> {
             let value = self
                 .quoted()?
                 .ok_or(LabelSyntaxError::Expected("a quoted value"))?;
+
             if labels.contains_key(&name) {
                 return Err(LabelSyntaxError::DuplicateLabel(name));
             }
@@ -175,6 +177,7 @@ impl<'t> LabelTokenizer<'t> {
                 break;
             }
         }
+
         if self.is_done() {
             Ok(labels.into_iter().collect())
         } else {

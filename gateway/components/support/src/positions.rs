@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct PositionStore<const N: usize> {
-    log: wal::Wal,
+    wal: wal::Wal,
     /// Prefix of the counter names.
     prefix: String,
     names: [&'static str; N],
@@ -51,22 +51,22 @@ impl<const N: usize> PositionStore<N> {
     /// Fails if the WAL cannot provide the counters.
     #[boxed]
     pub async fn open(
-        log: &wal::Wal,
+        wal: &wal::Wal,
         component: &str,
         names: [&'static str; N],
     ) -> Result<Self, wal::Error> {
         // Earlier commits have finished even if this one fails.
-        let _ = log.commit(Vec::new()).await;
+        let _ = wal.commit(Vec::new()).await;
         let prefix = format!("position:{}:", component.replace('/', "|"));
         let positions = Self {
-            log: log.clone(),
+            wal: wal.clone(),
             prefix,
             names,
             slots: Mutex::new(PositionSlots::new(Vec::new())),
         };
-        let known = log.tallies();
-        let keys = known.iter().filter_map(|tally| {
-            let number = tally.name().strip_prefix(&positions.prefix)?;
+        let known = wal.tallies();
+        let keys = known.iter().filter_map(|counter| {
+            let number = counter.name().strip_prefix(&positions.prefix)?;
             number.strip_suffix(":key")?.parse().ok()
         });
         let count = keys.max().map_or(0, |last: usize| last + 1);
@@ -77,14 +77,14 @@ impl<const N: usize> PositionStore<N> {
     }
 
     fn slot(&self, number: usize) -> Result<PositionSlot<N>, wal::Error> {
-        let tally = |what: &str| {
+        let open_counter = |what: &str| {
             let name = format!("{}{number}:{what}", self.prefix);
-            self.log.tally(&name)
+            self.wal.tally(&name)
         };
         let numbers: Result<Vec<wal::PersistentCounter>, _> =
-            self.names.into_iter().map(tally).collect();
+            self.names.into_iter().map(open_counter).collect();
         Ok(PositionSlot {
-            key: tally("key")?,
+            key: open_counter("key")?,
             numbers: numbers?
                 .try_into()
                 .unwrap_or_else(|_| unreachable!("there is one counter per name")),
@@ -96,7 +96,7 @@ impl<const N: usize> PositionStore<N> {
     ///
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
-    pub fn of(&self, key: u64) -> Result<TargetPosition<N>, wal::Error> {
+    pub fn for_key(&self, key: u64) -> Result<TargetPosition<N>, wal::Error> {
         let mut slots = self.slots.lock();
         let slots = &mut *slots;
         let at = match slots.by_key.get(&key) {
@@ -124,8 +124,8 @@ impl<const N: usize> PositionStore<N> {
         for (at, slot) in slots.all.iter_mut().enumerate() {
             let key = slot.thing();
             if key != 0 && !keep(key, slot.get()) {
-                for tally in slot.numbers.iter().chain([&slot.key]) {
-                    tally.add(0_u64.wrapping_sub(tally.get()));
+                for counter in slot.numbers.iter().chain([&slot.key]) {
+                    counter.add(0_u64.wrapping_sub(counter.get()));
                 }
                 slot.given_to = 0;
                 slots.by_key.remove(&key);
@@ -188,18 +188,18 @@ impl<const N: usize> TargetPosition<N> {
     pub fn to(&self, wanted: [u64; N]) -> Vec<(wal::PersistentCounter, u64)> {
         let numbers = self.slot.numbers.iter().zip(wanted);
         let changes = [(&self.slot.key, self.key)].into_iter().chain(numbers);
-        let changes = changes.filter_map(|(tally, wanted)| {
+        let changes = changes.filter_map(|(counter, wanted)| {
             // WAL counters can only be incremented, but they wrap around.
-            let change = wanted.wrapping_sub(tally.get());
-            (change != 0).then(|| (tally.clone(), change))
+            let change = wanted.wrapping_sub(counter.get());
+            (change != 0).then(|| (counter.clone(), change))
         });
         changes.collect()
     }
 
     /// Moves the position without a commit.
     pub fn set(&self, wanted: [u64; N]) {
-        for (tally, change) in self.to(wanted) {
-            tally.add(change);
+        for (counter, change) in self.to(wanted) {
+            counter.add(change);
         }
     }
 }
@@ -210,55 +210,59 @@ mod tests {
 
     #[tokio::test]
     async fn positions_persist_and_slots_are_reused() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = async |log: &wal::Wal, component: &str| {
-            let opened = PositionStore::open(log, component, ["file", "offset"]);
+        let directory = tempfile::tempdir().unwrap();
+        let open = async |wal: &wal::Wal, component: &str| {
+            let opened = PositionStore::open(wal, component, ["file", "offset"]);
             opened.await.unwrap()
         };
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let positions = open(&log, "a/b.c").await;
-        let (one, two) = (positions.of(7).unwrap(), positions.of(8).unwrap());
+
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let positions = open(&wal, "a/b.c").await;
+        let one = positions.for_key(7).unwrap();
+        let two = positions.for_key(8).unwrap();
         assert_eq!((one.get(), two.get()), (None, None));
         for (position, to) in [(&one, [1, 100]), (&two, [2, 5]), (&one, [3, 4])] {
             position.set(to);
             assert_eq!(position.get(), Some(to));
             assert!(position.to(to).is_empty());
         }
-        log.commit(Vec::new()).await.unwrap();
-        log.close();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let positions = open(&log, "a/b.c").await;
-        assert_eq!(positions.of(7).unwrap().get(), Some([3, 4]));
+        wal.commit(Vec::new()).await.unwrap();
+        wal.close();
+
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let positions = open(&wal, "a/b.c").await;
+        assert_eq!(positions.for_key(7).unwrap().get(), Some([3, 4]));
         positions.retain(|key, _| key == 7);
-        let new = positions.of(9).unwrap();
+        let new = positions.for_key(9).unwrap();
         assert_eq!(new.get(), None);
         assert_eq!(
             new.slot.key.name(),
             "position:a|b.c:1:key",
             "reuses the slot of key 8"
         );
-        assert_eq!(open(&log, "other").await.of(7).unwrap().get(), None);
+        assert_eq!(open(&wal, "other").await.for_key(7).unwrap().get(), None);
         // A slot stays assigned even before a position is saved in it.
         assert_eq!(
-            positions.of(9).unwrap().slot.key.name(),
+            positions.for_key(9).unwrap().slot.key.name(),
             new.slot.key.name()
         );
+
         for (key, time) in [(7, 70), (9, 90), (10, 100)] {
-            positions.of(key).unwrap().set([time, 0]);
+            positions.for_key(key).unwrap().set([time, 0]);
         }
         positions.retain_latest(1, |key| key == 7);
-        let known = |key| positions.of(key).unwrap().get().is_some();
+        let known = |key| positions.for_key(key).unwrap().get().is_some();
         assert_eq!([7, 9, 10].map(known), [true, false, true]);
     }
 
     #[tokio::test]
     async fn open_waits_for_commits_in_flight() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
-        let queue = log.queue("lines", wal::QueueLimits::default()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let queue = wal.queue("lines", wal::QueueLimits::default()).unwrap();
         for offset in 1..=100 {
-            let positions = PositionStore::open(&log, "a", ["offset"]).await.unwrap();
-            let position = positions.of(7).unwrap();
+            let positions = PositionStore::open(&wal, "a", ["offset"]).await.unwrap();
+            let position = positions.for_key(7).unwrap();
             let expected = (offset > 1).then_some([offset - 1]);
             assert_eq!(position.get(), expected);
             // The caller is cancelled before the commit finishes.
@@ -272,7 +276,7 @@ mod tests {
                 queues: (&queue).into(),
                 record,
             };
-            drop(log.commit_counting(vec![lines], position.to([offset])));
+            drop(wal.commit_counting(vec![lines], position.to([offset])));
         }
     }
 }

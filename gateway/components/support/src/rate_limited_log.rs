@@ -22,17 +22,17 @@ struct LastLogged {
 impl RateLimitedLog {
     /// Records an occurrence. If it should be logged, returns the number of occurrences since the
     /// last message.
-    pub fn count(&self, what: &str, now: Instant) -> Option<u64> {
-        let mut told = self.0.lock();
-        if let Some(told) = told.get_mut(what) {
-            told.since += 1;
-            if now.saturating_duration_since(told.at) < LOG_INTERVAL {
+    pub fn count(&self, message: &str, now: Instant) -> Option<u64> {
+        let mut logged = self.0.lock();
+        if let Some(last) = logged.get_mut(message) {
+            last.since += 1;
+            if now.saturating_duration_since(last.at) < LOG_INTERVAL {
                 return None;
             }
-            told.at = now;
-            return Some(std::mem::take(&mut told.since));
+            last.at = now;
+            return Some(std::mem::take(&mut last.since));
         }
-        told.insert(what.to_owned(), LastLogged { at: now, since: 0 });
+        logged.insert(message.to_owned(), LastLogged { at: now, since: 0 });
         Some(1)
     }
 
@@ -54,12 +54,13 @@ mod tests {
 
     #[test]
     fn repeated_errors_are_logged_every_30_seconds() {
-        let (failures, now) = (RateLimitedLog::default(), Instant::now());
-        let said: Vec<_> = [0, 1, 29, 30, 31]
+        let failures = RateLimitedLog::default();
+        let now = Instant::now();
+        let counts: Vec<_> = [0, 1, 29, 30, 31]
             .into_iter()
             .map(|seconds| failures.count("a", now + Duration::from_secs(seconds)))
             .collect();
-        assert_eq!(said, [Some(1), None, None, Some(3), None]);
+        assert_eq!(counts, [Some(1), None, None, Some(3), None]);
         assert_eq!(failures.count("b", now), Some(1));
     }
 }

@@ -107,17 +107,17 @@ impl RelabelGuard<'_> {
             ..
         } = self.relabeller;
         let known = &mut *self.known;
-        if let Some(made) = known.labels.get(labels) {
+        if let Some(relabeled) = known.labels.get(labels) {
             hits.inc();
-            return made.clone();
+            return relabeled.clone();
         }
         misses.inc();
-        let made = relabel(rules, labels, &mut known.set, &mut known.scratch);
+        let relabeled = relabel(rules, labels, &mut known.set, &mut known.scratch);
         if known.labels.len() >= *cache_capacity {
             known.labels.clear();
         }
-        known.labels.insert(labels.clone(), made.clone());
-        made
+        known.labels.insert(labels.clone(), relabeled.clone());
+        relabeled
     }
 
     /// Number of cached label sets.
@@ -140,9 +140,9 @@ pub fn relabel(
     if !rules.apply(set, scratch) {
         return None;
     }
-    let kept = set.iter().filter(|(_, value)| !value.is_empty());
-    let made: Labels = kept.collect();
-    Some(made).filter(|made| !made.is_empty())
+    let remaining = set.iter().filter(|(_, value)| !value.is_empty());
+    let relabeled: Labels = remaining.collect();
+    Some(relabeled).filter(|relabeled| !relabeled.is_empty())
 }
 
 #[cfg(test)]
@@ -164,20 +164,21 @@ mod tests {
             }"#,
         )
         .unwrap();
-        let (hits, misses) = (Counter::default(), Counter::default());
+        let hits = Counter::default();
+        let misses = Counter::default();
         let relabeller = Relabeller::new(&arguments, [hits.clone(), misses.clone()]).unwrap();
         let mut relabelling = relabeller.begin();
         let mut apply = |pairs: &[(&str, &str)]| {
-            let made = relabelling.labels(&pairs.iter().copied().collect());
-            made.map(|labels| labels.to_string())
+            let relabeled = relabelling.labels(&pairs.iter().copied().collect());
+            relabeled.map(|labels| labels.to_string())
         };
         for _ in 0..2 {
             assert_eq!(apply(&[("level", "debug"), ("job", "a")]), None);
             assert_eq!(apply(&[("pod", "x")]), None, "no label is left");
         }
         assert_eq!((hits.get(), misses.get()), (2, 2));
-        let kept = apply(&[("pod", "x"), ("job", "a")]);
-        assert_eq!(kept.as_deref(), Some(r#"{job="a"}"#));
+        let remaining = apply(&[("pod", "x"), ("job", "a")]);
+        assert_eq!(remaining.as_deref(), Some(r#"{job="a"}"#));
         assert_eq!(relabelling.known(), 1, "the full cache was cleared");
     }
 }

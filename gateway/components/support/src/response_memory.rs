@@ -89,7 +89,8 @@ mod tests {
 
     #[tokio::test]
     async fn retained_pages_add_up_until_the_operation_ends() {
-        let (budget, page) = (MemoryBudget::new(1500), [Value::from("x".repeat(1000))]);
+        let budget = MemoryBudget::new(1500);
+        let page = [Value::from("x".repeat(1000))];
         let listing = async { [retain(&page).is_ok(), retain(&page).is_ok()] };
         assert_eq!(scope(budget.clone(), listing).await, [true, false]);
         assert_eq!(budget.used(), 0);

@@ -138,11 +138,13 @@ impl SourceOutput {
         payload: impl Into<Payload>,
         attached: AttachedState,
     ) -> Result<(), PipelineRefused> {
-        let (mut parts, mut is_refused) = (vec![payload.into()], false);
+        let mut parts = vec![payload.into()];
+        let mut is_refused = false;
         let memory_only = AttachedState {
             reservation: attached.reservation.clone(),
             ..AttachedState::default()
         };
+
         while let Some(part) = parts.pop() {
             // The position moves only with the last part.
             let is_last = parts.is_empty() && !is_refused;
@@ -151,13 +153,15 @@ impl SourceOutput {
                 continue;
             };
             if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = halve(&part)
+                && let Some(halves) = split_in_half(&part)
             {
                 parts.extend(halves.into_iter().rev());
                 continue;
             }
-            let (component, lines) = (&**self.intake.component(), part.items());
-            let labels = labels(&part);
+
+            let component = &**self.intake.component();
+            let lines = part.items();
+            let labels = first_labels(&part);
             tracing::error!(
                 component,
                 lines,
@@ -167,6 +171,7 @@ impl SourceOutput {
             self.refused("permanent_error", lines);
             is_refused = true;
         }
+
         if is_refused {
             self.dropped(attached.drops);
             return Err(PipelineRefused {
@@ -178,7 +183,8 @@ impl SourceOutput {
 
     /// Submits one batch until it is durable or refused permanently.
     async fn submit(&self, payload: &Payload, attached: &AttachedState) -> Result<(), Refusal> {
-        let (mut effects, no_tenant) = (CommitEffects::default(), Tenant::default());
+        let mut effects = CommitEffects::default();
+        let no_tenant = Tenant::default();
         for (reason, items) in &attached.drops {
             effects.dropped(
                 self.intake.component(),
@@ -247,7 +253,8 @@ impl SourceOutput {
 
     /// Counts dropped lines when there is no batch to commit the count with.
     pub fn dropped(&self, drops: Drops) {
-        let (component, no_tenant) = (self.intake.component(), Tenant::default());
+        let component = self.intake.component();
+        let no_tenant = Tenant::default();
         for (reason, lines) in drops {
             let ledger = self.services.ledger();
             ledger.give_up(component, Signal::Logs, &no_tenant, reason, lines);
@@ -262,7 +269,7 @@ impl SourceOutput {
 }
 
 /// Splits a payload into two of about equal numbers of lines, in order. `None` if it has only one.
-fn halve(payload: &Payload) -> Option<Vec<Payload>> {
+fn split_in_half(payload: &Payload) -> Option<Vec<Payload>> {
     let half = NonZeroU64::new(payload.items().div_ceil(2)).filter(|_| payload.items() > 1)?;
     match payload {
         Payload::Loki(loki) => {
@@ -282,7 +289,7 @@ fn halve(payload: &Payload) -> Option<Vec<Payload>> {
 }
 
 /// The labels of the first stream, to identify the lines in a log message.
-fn labels(payload: &Payload) -> String {
+fn first_labels(payload: &Payload) -> String {
     let stream = payload.loki().ok().and_then(|loki| loki.streams().first());
     stream.map_or_else(String::new, |stream| stream.labels.to_string())
 }
@@ -312,11 +319,11 @@ mod tests {
                 (0..count).map(|time| (labels.clone(), entry(time))),
             ))
         };
-        let halves = halve(&payload(5)).unwrap();
+        let halves = split_in_half(&payload(5)).unwrap();
         assert_eq!(
             halves.iter().map(lines).collect::<Vec<_>>(),
             [vec![0, 1, 2], vec![3, 4]]
         );
-        assert!(halve(&payload(1)).is_none());
+        assert!(split_in_half(&payload(1)).is_none());
     }
 }

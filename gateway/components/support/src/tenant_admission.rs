@@ -39,8 +39,8 @@ pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
     let Some(policy) = intake.tenants().policy(intake.component()) else {
         return store(batch).await;
     };
-    let (mut parts, denied) = authorize(intake, &policy, batch, sender.data_names_tenants)?;
-    let charges = charge(intake, &policy, &parts, sender.continues_request)?;
+    let (mut parts, denied) = authorize_tenants(intake, &policy, batch, sender.data_names_tenants)?;
+    let charges = charge_parts(intake, &policy, &parts, sender.continues_request)?;
     let mut results = Vec::with_capacity(parts.len() + 1);
     if parts.len() == 1 {
         // Most requests have one tenant, and `join_all` would copy the large future twice.
@@ -60,19 +60,24 @@ pub async fn admit<F: Future<Output = Result<AcceptedBatch, Refusal>>>(
 }
 
 /// Returns one batch for each tenant that may write, and the rejected items of the others.
-fn authorize(
+fn authorize_tenants(
     intake: &Intake,
     policy: &TenantPolicy,
     batch: Batch,
     data_names_tenants: bool,
 ) -> Result<(Vec<Batch>, AcceptedBatch), Refusal> {
-    let (signal, sender, items) = (batch.signal(), batch.context.tenant.clone(), batch.items());
+    let signal = batch.signal();
+    let sender = batch.context.tenant.clone();
+    let items = batch.items();
     let count = |refusal: &Refusal, items| intake.refused(signal, &sender, refusal.reason, items);
     let parts = match policy.tenant_key(&batch.payload) {
         Some(key) if data_names_tenants => batch.split_by_tenant(key),
         _ => Ok(vec![batch]),
     };
-    let (mut allowed, mut rejected, mut first_refusal) = (Vec::new(), 0, None);
+
+    let mut allowed = Vec::new();
+    let mut rejected = 0;
+    let mut first_refusal = None;
     for part in parts.inspect_err(|refusal| count(refusal, items))? {
         match policy.resolve(&part.context.tenant) {
             Ok(tenant) => {
@@ -94,6 +99,7 @@ fn authorize(
             }
         }
     }
+
     match first_refusal {
         Some(refusal) if allowed.is_empty() => Err(refusal),
         refusal => {
@@ -104,7 +110,7 @@ fn authorize(
 }
 
 /// Charges all parts or none. No protocol can ask for a retry of part of a request.
-fn charge(
+fn charge_parts(
     intake: &Intake,
     policy: &Arc<TenantPolicy>,
     parts: &[Batch],

@@ -14,7 +14,7 @@ use syntax::{
 /// # Errors
 /// Returns the rendered diagnostics.
 pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
-    match read(text) {
+    match decode_with_diagnostics(text) {
         (Some(arguments), found) if !found.has_errors() => Ok(arguments),
         (_, found) => Err(found.render()),
     }
@@ -22,12 +22,12 @@ pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
 
 /// Returns the warnings for a valid block body.
 pub fn warnings<A: Arguments>(text: &str) -> Vec<String> {
-    let (arguments, found) = read::<A>(text);
+    let (arguments, found) = decode_with_diagnostics::<A>(text);
     assert!(arguments.is_some(), "{}", found.render());
     found.iter().map(|found| found.message.clone()).collect()
 }
 
-fn read<A: Arguments>(text: &str) -> (Option<A>, Diagnostics) {
+fn decode_with_diagnostics<A: Arguments>(text: &str) -> (Option<A>, Diagnostics) {
     let source = SourceFile::new("config.alloy", format!("example \"x\" {{\n{text}\n}}\n"));
     let (file, diagnostics) = parse(&source);
     if !diagnostics.is_empty() {

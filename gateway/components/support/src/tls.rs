@@ -122,17 +122,17 @@ impl ServerTlsBlock {
     ) -> Result<ServerTls, TlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let settings = TlsSettings {
-            ca: pem(pair(&self.ca_file, self.ca_pem.as_deref())),
+            ca: pem(file_and_text(&self.ca_file, self.ca_pem.as_deref())),
             system_ca: self.include_system_ca_certs_pool,
-            certificate: pem(pair(&self.cert_file, self.cert_pem.as_deref())),
-            key: pem(pair(&self.key_file, key_pem)),
+            certificate: pem(file_and_text(&self.cert_file, self.cert_pem.as_deref())),
+            key: pem(file_and_text(&self.key_file, key_pem)),
             min_version: self.min_version.clone(),
             max_version: self.max_version.clone(),
             cipher_suites: self.cipher_suites.clone(),
             curves: self.curve_preferences.clone(),
             reload_interval: self.reload_interval,
         };
-        let clients = match pem(pair(&self.client_ca_file, None)) {
+        let clients = match pem(file_and_text(&self.client_ca_file, None)) {
             None => ClientCertificates::Unasked,
             authorities => ClientCertificates::Checked {
                 required: true,
@@ -150,9 +150,15 @@ impl ServerTlsBlock {
     fn check(&self) -> Result<(), ArgumentError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         check([
-            ("ca_pem", pair(&self.ca_file, self.ca_pem.as_deref())),
-            ("cert_pem", pair(&self.cert_file, self.cert_pem.as_deref())),
-            ("key_pem", pair(&self.key_file, key_pem)),
+            (
+                "ca_pem",
+                file_and_text(&self.ca_file, self.ca_pem.as_deref()),
+            ),
+            (
+                "cert_pem",
+                file_and_text(&self.cert_file, self.cert_pem.as_deref()),
+            ),
+            ("key_pem", file_and_text(&self.key_file, key_pem)),
         ])
     }
 
@@ -168,7 +174,7 @@ impl ServerTlsBlock {
 /// A file path and its inline alternative. Empty means unset.
 type Pair<'a> = (&'a str, &'a str);
 
-fn pair<'a>(file: &'a Option<String>, text: Option<&'a str>) -> Pair<'a> {
+fn file_and_text<'a>(file: &'a Option<String>, text: Option<&'a str>) -> Pair<'a> {
     (
         file.as_deref().unwrap_or_default(),
         text.unwrap_or_default(),

@@ -76,10 +76,11 @@ impl PathWatcher {
         // The watched inode may have been replaced. Recreate the watch before the caller reads, so
         // that no change is missed.
         if self.detector == ChangeDetector::FileSystem {
-            match watch(&self.path, self.sender.clone()) {
+            match start_watcher(&self.path, self.sender.clone()) {
                 Ok(watcher) => self.watcher = Some(watcher),
                 Err(error) => {
-                    let (component, path) = (&*self.id, self.path.display());
+                    let component = &*self.id;
+                    let path = self.path.display();
                     tracing::warn!(component, %path, %error, "failed to watch the path; falling back to polling");
                 }
             }
@@ -90,21 +91,21 @@ impl PathWatcher {
 /// Returns the parent directory.
 fn folder_of(path: &Path) -> &Path {
     path.parent()
-        .filter(|folder| !folder.as_os_str().is_empty())
+        .filter(|directory| !directory.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
 }
 
 /// Returns the names in the parent directory that lead to the file: its own and any symlinks on the
 /// way, such as `..data` in a Kubernetes volume.
-fn names(path: &Path) -> HashSet<OsString> {
-    let folder = folder_of(path);
+fn watched_names(path: &Path) -> HashSet<OsString> {
+    let directory = folder_of(path);
     let mut names = HashSet::new();
     let mut next = path.file_name().map(OsString::from);
     while let Some(name) = next.take()
         && names.len() < LINKS_MAX
     {
-        let target = std::fs::read_link(folder.join(&name)).unwrap_or_default();
-        let target = target.strip_prefix(folder).unwrap_or(&target);
+        let target = std::fs::read_link(directory.join(&name)).unwrap_or_default();
+        let target = target.strip_prefix(directory).unwrap_or(&target);
         let mut steps = target.components().filter(|step| *step != Step::CurDir);
         if let Some(Step::Normal(step)) = steps.next()
             && !names.contains(step)
@@ -117,32 +118,34 @@ fn names(path: &Path) -> HashSet<OsString> {
 }
 
 /// Notifies `sender` when the file, or a name that leads to it, changes.
-fn watch(path: &Path, sender: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
+fn start_watcher(path: &Path, sender: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
     // For a directory, every event counts, since symlinks to its files can have any name.
-    let whole = path.is_dir();
-    let folder = if whole {
+    let is_directory = path.is_dir();
+    let directory = if is_directory {
         path.to_owned()
     } else {
         folder_of(path).to_owned()
     };
-    let names = names(path);
-    let watched = folder.clone();
-    let ours = move |event: &Event| {
+    let names = watched_names(path);
+    let watched = directory.clone();
+    let is_relevant = move |event: &Event| {
         // An event without a path means that events were lost.
         let known = |path: &PathBuf| {
-            *path == folder || path.file_name().is_some_and(|name| names.contains(name))
+            *path == directory || path.file_name().is_some_and(|name| names.contains(name))
         };
-        whole || event.paths.is_empty() || event.paths.iter().any(known)
+        is_directory || event.paths.is_empty() || event.paths.iter().any(known)
     };
+
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<Event>| {
         // Ignore read events, or each read would trigger another.
         let written = AccessKind::Close(AccessMode::Write);
         let changed = |kind: EventKind| !kind.is_access() || kind == EventKind::Access(written);
-        if event.is_ok_and(|event| changed(event.kind) && ours(&event)) {
+        if event.is_ok_and(|event| changed(event.kind) && is_relevant(&event)) {
             // A pending notification covers this event too.
             let _ = sender.try_send(());
         }
     })?;
+
     watcher.watch(&watched, RecursiveMode::NonRecursive)?;
     // Watch the target too, in case the path is a symlink.
     let _ = watcher.watch(path, RecursiveMode::NonRecursive);
@@ -157,8 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn detects_volume_symlink_swap_and_ignores_siblings() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
         for (version, text) in [("..1", "one"), ("..2", "two")] {
             std::fs::create_dir(at(version)).unwrap();
             std::fs::write(at(version).join("file"), text).unwrap();
@@ -166,9 +169,9 @@ mod tests {
         std::os::unix::fs::symlink("..1", at("..data")).unwrap();
         std::os::unix::fs::symlink("..data/file", at("file")).unwrap();
         let expected = ["file", "..data", "..1"].map(OsString::from);
-        assert_eq!(names(&at("file")), HashSet::from(expected));
+        assert_eq!(watched_names(&at("file")), HashSet::from(expected));
         let (sender, mut events) = mpsc::channel(1);
-        let _watcher = watch(&at("file"), sender).unwrap();
+        let _watcher = start_watcher(&at("file"), sender).unwrap();
         std::fs::write(at("neighbour"), "x").unwrap();
         std::fs::rename(at("neighbour"), at("other")).unwrap();
         std::fs::remove_file(at("other")).unwrap();
@@ -183,21 +186,22 @@ mod tests {
 
     #[test]
     fn symlink_cycle_terminates() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
         std::os::unix::fs::symlink("b", at("a")).unwrap();
         std::os::unix::fs::symlink(at("a"), at("b")).unwrap();
-        assert_eq!(names(&at("a")).len(), 2);
-        assert_eq!(names(&at("absent")).len(), 1);
+        assert_eq!(watched_names(&at("a")).len(), 2);
+        assert_eq!(watched_names(&at("absent")).len(), 1);
     }
 
     #[tokio::test]
     async fn detects_writes_and_replacements_but_not_reads() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, other) = (folder.path().join("file"), folder.path().join("other"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        let other = directory.path().join("other");
         std::fs::write(&path, "one").unwrap();
         let (sender, mut events) = mpsc::channel(1);
-        let _watcher = watch(&path, sender).unwrap();
+        let _watcher = start_watcher(&path, sender).unwrap();
         read_to_string(&path).unwrap();
         let quiet = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
         assert!(quiet.is_err(), "a read triggered the watch");
@@ -220,10 +224,10 @@ mod tests {
 
     #[tokio::test]
     async fn detects_any_file_in_directory() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (sender, mut events) = mpsc::channel(1);
-        let _watcher = watch(folder.path(), sender).unwrap();
-        std::fs::write(folder.path().join("any"), "x").unwrap();
+        let _watcher = start_watcher(directory.path(), sender).unwrap();
+        std::fs::write(directory.path().join("any"), "x").unwrap();
         let event = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
         assert_eq!(event, Ok(Some(())));
     }

@@ -39,6 +39,7 @@ fn write_to(out: &mut String, json: &Json) {
         Json::Object(members) => {
             let mut names: Vec<&String> = members.keys().collect();
             names.sort();
+
             out.push('{');
             for (at, name) in names.into_iter().enumerate() {
                 out.push_str(if at > 0 { "," } else { "" });

@@ -17,6 +17,7 @@ pub fn long_numbers(text: &str) -> Cow<'_, str> {
     let bytes = text.as_bytes();
     let mut out = String::new();
     let (mut copied, mut at, mut in_text) = (0, 0, false);
+
     while let Some(byte) = bytes.get(at) {
         match byte {
             b'\\' if in_text => at += 1,
@@ -40,6 +41,7 @@ pub fn long_numbers(text: &str) -> Cow<'_, str> {
         }
         at += 1;
     }
+
     match copied {
         0 => Cow::Borrowed(text),
         _ => Cow::Owned(out + &text[copied..]),

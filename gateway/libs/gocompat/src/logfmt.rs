@@ -42,7 +42,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
     fn next(&mut self) -> Option<Self::Item> {
         let start = self.rest.bytes().position(|byte| byte > b' ');
         let text = start.map_or("", |start| &self.rest[start..]);
-        let (key, rest) = word(text);
+        let (key, rest) = split_word(text);
         if text.is_empty() {
             self.rest = "";
             return None;
@@ -51,12 +51,13 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             self.give_up();
             return None;
         }
+
         let Some(value) = rest.strip_prefix('=') else {
             self.rest = rest;
             return Some((key, Cow::default()));
         };
         let Some(quoted) = value.strip_prefix('"') else {
-            let (value, rest) = word(value);
+            let (value, rest) = split_word(value);
             if rest.starts_with(['=', '"']) {
                 self.give_up();
                 return None;
@@ -64,6 +65,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             self.rest = rest;
             return Some((key, value.into()));
         };
+
         let mut escaped = false;
         let end = quoted.bytes().position(|byte| {
             let ends = byte == b'"' && !escaped;
@@ -74,6 +76,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             self.give_up();
             return None;
         };
+
         self.rest = &quoted[end + 1..];
         let inner = &quoted[..end];
         if !inner.contains('\\') {
@@ -91,7 +94,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
 }
 
 /// Splits at the first character that ends a key or a value.
-fn word(text: &str) -> (&str, &str) {
+fn split_word(text: &str) -> (&str, &str) {
     let ends = |byte: u8| byte <= b' ' || byte == b'=' || byte == b'"';
     text.split_at(text.bytes().position(ends).unwrap_or(text.len()))
 }

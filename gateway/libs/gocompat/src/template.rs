@@ -59,7 +59,7 @@ impl Template {
     /// # Errors
     /// Fails on a syntax error or an unknown function.
     pub fn new(text: &str) -> Result<Self, TemplateError> {
-        parser::parse(text).map(Self)
+        parser::parse_template(text).map(Self)
     }
 
     /// Executes the template on name-value pairs. For duplicate names, the last value wins.
@@ -67,7 +67,7 @@ impl Template {
     /// # Errors
     /// Fails if a function rejects its arguments.
     pub fn run(&self, data: &[(&str, Cow<'_, str>)]) -> Result<String, TemplateError> {
-        run::run(&self.0, data)
+        run::execute_template(&self.0, data)
     }
 
     /// Executes the template on an arbitrary value.

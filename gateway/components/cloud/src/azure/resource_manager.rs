@@ -148,7 +148,8 @@ impl ResourceManager {
     /// Fails if any page cannot be fetched.
     pub async fn list(&self, path: &str, api_version: &str) -> Result<Vec<Value>, CloudApiError> {
         let mut url = self.url(path, &[("api-version", api_version)]);
-        let (mut resources, mut links) = (Vec::new(), PageTokens::default());
+        let mut resources = Vec::new();
+        let mut links = PageTokens::default();
         loop {
             let page: ResourcePage = self.client.call(&url, None, TIMEOUT).await?;
             response_memory::retain(&page.value)?;
@@ -178,7 +179,8 @@ impl ResourceManager {
         );
         let options = json!({"resultFormat": "objectArray", "$top": GRAPH_PAGE_ROWS});
         let mut body = json!({"subscriptions": subscriptions, "query": query, "options": options});
-        let (mut rows, mut tokens) = (Vec::new(), PageTokens::default());
+        let mut rows = Vec::new();
+        let mut tokens = PageTokens::default();
         loop {
             let page: ResourcePage = self.client.call(&url, Some(&body), TIMEOUT).await?;
             response_memory::retain(&page.value)?;
@@ -209,7 +211,7 @@ mod tests {
 
     use super::*;
 
-    async fn serving(pages: &[Value]) -> ResourceManager {
+    async fn manager_with_pages(pages: &[Value]) -> ResourceManager {
         let responses = pages.iter().map(|page| (200, page.to_string())).collect();
         ResourceManager {
             client: CloudApiClient::new(&HttpClientArguments::default(), CloudCredentials::None)
@@ -220,15 +222,15 @@ mod tests {
 
     #[tokio::test]
     async fn link_to_another_server_is_not_followed() {
-        let other = serving(&[json!({"value": []})]).await;
-        let manager = serving(&[json!({"value": [], "nextLink": other.endpoint})]).await;
+        let other = manager_with_pages(&[json!({"value": []})]).await;
+        let manager = manager_with_pages(&[json!({"value": [], "nextLink": other.endpoint})]).await;
         let listed = manager.list("/subscriptions", "1").await;
         assert!(matches!(listed, Err(CloudApiError::ForeignLink(_))));
     }
 
     #[tokio::test]
     async fn graph_query_returns_all_pages() {
-        let manager = serving(&[
+        let manager = manager_with_pages(&[
             json!({"data": [1], "$skipToken": "a"}),
             json!({"data": [2]}),
         ])

@@ -121,7 +121,8 @@ impl SubscriptionClient {
         if let Some(user_agent) = &options.user_agent {
             client.set_user_agent(user_agent.clone());
         }
-        let (project, subscription) = (escape(project), escape(subscription));
+        let project = escape(project);
+        let subscription = escape(subscription);
         let url = format!("{server}/v1/projects/{project}/subscriptions/{subscription}");
         Ok(Self {
             client,

@@ -31,10 +31,12 @@ impl CredentialCache {
         if let Some(credentials) = self.fresh(now) {
             return Ok(credentials);
         }
+
         let _guard = self.fetch_lock.lock().await;
         if let Some(credentials) = self.fresh(now) {
             return Ok(credentials);
         }
+
         // Done first, so that a slow or cancelled refresh does not block other requests.
         let still_valid = self.postpone_refresh(now);
         match (fetch.await, still_valid) {
@@ -102,6 +104,7 @@ mod tests {
                     "test",
                 ))
             };
+
             let found = cache.get(at(now), fetch).await.ok();
             assert_eq!(
                 found.as_ref().map(Credentials::access_key_id),

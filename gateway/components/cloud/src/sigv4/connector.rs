@@ -31,15 +31,15 @@ const IMDS_TOKEN_TTL: &str = "x-aws-ec2-metadata-token-ttl-seconds";
 
 /// Returns a client for instance and container endpoints, which a proxy cannot reach.
 pub(super) fn local_client() -> Result<SharedHttpClient, HttpClientError> {
-    client(false, LOCAL_TIMEOUT)
+    build_client(false, LOCAL_TIMEOUT)
 }
 
 /// Returns a client for STS and SSO.
 pub(super) fn remote_client() -> Result<SharedHttpClient, HttpClientError> {
-    client(true, REMOTE_TIMEOUT)
+    build_client(true, REMOTE_TIMEOUT)
 }
 
-fn client(
+fn build_client(
     proxy_from_environment: bool,
     timeout: Duration,
 ) -> Result<SharedHttpClient, HttpClientError> {

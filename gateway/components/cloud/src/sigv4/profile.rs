@@ -42,7 +42,7 @@ impl SharedFiles {
             let path = variable(name).map(PathBuf::from);
             let path = path.or_else(|| Some(PathBuf::from(variable("HOME")?).join(default)));
             let text = path.and_then(|path| fs::read_to_string(path).ok());
-            let text = normalize(&text.unwrap_or_default());
+            let text = normalize_profiles(&text.unwrap_or_default());
             contents = contents.with_contents(EnvConfigFileKind::Config, text);
         }
         let files = contents.clone().build();
@@ -111,10 +111,11 @@ pub(super) fn escape_name(name: &str) -> String {
 
 /// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented
 /// lines, stray lines, and profile names that are quoted or lack the `profile` prefix.
-fn normalize(text: &str) -> String {
+fn normalize_profiles(text: &str) -> String {
     let mut normalized = String::new();
     // The indentation of a key without a value, such as `s3 =`, which starts nested settings.
     let mut parent_indent = None;
+
     for line in text.trim_start_matches('\u{feff}').lines() {
         let trimmed = line.trim();
         if let Some((title, _)) = trimmed
@@ -142,6 +143,7 @@ fn normalize(text: &str) -> String {
                 normalized += &format!("{key} = {value}");
             }
         }
+
         normalized.push('\n');
     }
     normalized
@@ -156,7 +158,8 @@ fn split_property(line: &str) -> Option<(&str, &str)> {
         return None;
     }
 
-    let (key, value) = (key.trim(), value.trim());
+    let key = key.trim();
+    let value = value.trim();
     // A command needs its quotes.
     let unquoted = ['"', '\'']
         .into_iter()

@@ -134,12 +134,12 @@ mod tests {
     /// 2015-08-30 12:36:00, the time in AWS's examples.
     const MOMENT: Duration = Duration::from_secs(1_440_938_160);
 
-    fn keys() -> Credentials {
+    fn example_credentials() -> Credentials {
         let secret = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
         Credentials::new("AKIDEXAMPLE", secret, None, None, "test")
     }
 
-    fn scope() -> CredentialScope {
+    fn example_scope() -> CredentialScope {
         CredentialScope {
             region: "us-east-1".to_owned(),
             service: "service".to_owned(),
@@ -168,7 +168,9 @@ mod tests {
             ),
         ] {
             let url: Uri = url.parse().unwrap();
-            let headers = scope().sign(&keys(), (method, &url, b""), now).unwrap();
+            let headers = example_scope()
+                .sign(&example_credentials(), (method, &url, b""), now)
+                .unwrap();
             assert_eq!(headers["x-amz-date"], "20150830T123600Z");
             let expected = format!(
                 "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/service/aws4_request, \
@@ -182,11 +184,15 @@ mod tests {
     fn presigns_urls() {
         let scope = CredentialScope {
             service: "kafka-cluster".to_owned(),
-            ..scope()
+            ..example_scope()
         };
         let url: Uri = "https://a.example/?Action=b%3Ac".parse().unwrap();
         let signed = scope
-            .presign(&keys(), &url, SystemTime::UNIX_EPOCH + MOMENT)
+            .presign(
+                &example_credentials(),
+                &url,
+                SystemTime::UNIX_EPOCH + MOMENT,
+            )
             .unwrap();
         let (query, signature) = signed.split_once("&X-Amz-Signature=").unwrap();
         assert_eq!(
@@ -205,7 +211,7 @@ mod tests {
         let keys = Credentials::new("AKIAIOSFODNN7EXAMPLE", secret, None, None, "test");
         let scope = CredentialScope {
             service: "s3".to_owned(),
-            ..scope()
+            ..example_scope()
         };
         let url: Uri = "https://examplebucket.s3.amazonaws.com/?lifecycle"
             .parse()
@@ -225,7 +231,7 @@ mod tests {
         for (key, token) in [("key\n", "token"), ("key", "token\n")] {
             let keys = Credentials::new(key, "s", Some(token.to_owned()), None, "test");
             assert!(
-                scope()
+                example_scope()
                     .sign(&keys, ("GET", &url, b""), SystemTime::UNIX_EPOCH)
                     .is_err()
             );
@@ -237,7 +243,7 @@ mod tests {
         let keys = Credentials::new("key", "s", Some("token".to_owned()), None, "test");
         let url: Uri = "https://a/api?x".parse().unwrap();
         let request = ("POST", &url, &b"body"[..]);
-        let headers = scope()
+        let headers = example_scope()
             .sign(&keys, request, SystemTime::UNIX_EPOCH)
             .unwrap();
         assert_eq!(headers["x-amz-security-token"], "token");

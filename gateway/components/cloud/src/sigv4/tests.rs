@@ -15,7 +15,7 @@ use super::*;
 const MOCK_URL: &str = "CORTEN_TEST_AWS_MOCK";
 
 /// Mocks instance metadata, the container endpoint and STS. Each access key names its source.
-async fn answer(request: Request<axum::body::Body>) -> String {
+async fn mock_response(request: Request<axum::body::Body>) -> String {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let body = String::from_utf8(body.to_vec()).unwrap();
@@ -29,6 +29,7 @@ async fn answer(request: Request<axum::body::Body>) -> String {
                  "Expiration": "2100-01-01T00:00:00Z"}}"#
         )
     };
+
     match head.uri.path() {
         "/latest/api/token" if head.method == Method::PUT => "machine-token".to_owned(),
         _ if header("x-aws-ec2-metadata-token") == "machine-token" => {
@@ -85,7 +86,7 @@ async fn answer(request: Request<axum::body::Body>) -> String {
     }
 }
 
-fn block(change: impl FnOnce(&mut Sigv4)) -> Sigv4 {
+fn sigv4_block(change: impl FnOnce(&mut Sigv4)) -> Sigv4 {
     let mut block = Sigv4::of_role("", ("", ""), false);
     change(&mut block);
     block
@@ -99,9 +100,10 @@ async fn resolves_credentials_like_the_go_sdk() {
         check_sources(server).await;
         return check_imds_v1().await;
     }
+
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(mock_response)).await });
     let endpoints = [
         MOCK_URL,
         "AWS_ENDPOINT_URL",
@@ -120,6 +122,7 @@ async fn resolves_credentials_like_the_go_sdk() {
         .output()
         .await
         .unwrap();
+
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         text.contains("ok. 1 passed"),
@@ -143,10 +146,10 @@ async fn check_imds_v1() {
 }
 
 async fn check_sources(server: String) {
-    let folder = tempfile::tempdir().unwrap();
-    let token = folder.path().join("token");
+    let directory = tempfile::tempdir().unwrap();
+    let token = directory.path().join("token");
     std::fs::write(&token, "jwt\n").unwrap();
-    let files = folder.path().join(".aws");
+    let files = directory.path().join(".aws");
     std::fs::create_dir(&files).unwrap();
     let config = "[profile my keys]\naws_access_key_id = KEYS\naws_secret_access_key = s\nregion = eu-west-1\n\
                   [profile chain]\nrole_arn = CHAIN\nsource_profile = my keys # comment\n\
@@ -162,10 +165,8 @@ async fn check_sources(server: String) {
                        [profile \"implicit\"]\r\nrole_arn = IMPLICIT\r\n";
     std::fs::write(files.join("credentials"), credentials).unwrap();
 
-    let (token, home) = (
-        token.display().to_string(),
-        folder.path().display().to_string(),
-    );
+    let token = token.display().to_string();
+    let home = directory.path().display().to_string();
     let identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),
         ("AWS_ROLE_ARN", "POD"),
@@ -198,7 +199,7 @@ async fn check_sources(server: String) {
     };
     let profile = |name: &str| {
         let name = name.to_owned();
-        block(|block| block.profile = name)
+        sigv4_block(|block| block.profile = name)
     };
     let role =
         |block: &mut Sigv4| (block.role_arn, block.external_id) = ("MINE".into(), "x".into());
@@ -207,34 +208,37 @@ async fn check_sources(server: String) {
         (&[], profile("unversioned"), "OLD"),
         (&[], profile("indented"), "INDENTED"),
         (&[], profile("quoted"), "QUOTED"),
-        (&pod_with_file, block(|_| {}), "FILE"),
+        (&pod_with_file, sigv4_block(|_| {}), "FILE"),
         (&[], profile("my own"), "SELF-BY-OWN"),
         (&[], profile("implicit"), "IMPLICIT-BY-MACHINE"),
         (&pod, profile("implicit"), "IMPLICIT-BY-POD"),
         (&own, Sigv4::of_role("", ("FIPS", ""), true), "FIPS-BY-ENV"),
         (
             &[identity[0], identity[1], ("AWS_PROFILE", "my keys")],
-            block(|_| {}),
+            sigv4_block(|_| {}),
             "POD-BY-IDENTITY",
         ),
-        (&own, block(|_| {}), "ENV"),
+        (&own, sigv4_block(|_| {}), "ENV"),
         (
             &own,
-            block(|block| (block.access_key, block.secret_key) = ("OWN".into(), Some("s".into()))),
+            sigv4_block(|block| {
+                (block.access_key, block.secret_key) = ("OWN".into(), Some("s".into()))
+            }),
             "OWN",
         ),
-        (&own, block(role), "MINEX-BY-ENV"),
-        (&identity, block(|_| {}), "POD-BY-IDENTITY"),
-        (&pod, block(|_| {}), "POD"),
-        (&[], block(|_| {}), "MACHINE"),
-        (&[], block(role), "MINEX-BY-MACHINE"),
+        (&own, sigv4_block(role), "MINEX-BY-ENV"),
+        (&identity, sigv4_block(|_| {}), "POD-BY-IDENTITY"),
+        (&pod, sigv4_block(|_| {}), "POD"),
+        (&[], sigv4_block(|_| {}), "MACHINE"),
+        (&[], sigv4_block(role), "MINEX-BY-MACHINE"),
         (&own, profile("my keys"), "KEYS"),
-        (&[("AWS_PROFILE", "my keys")], block(|_| {}), "KEYS"),
+        (&[("AWS_PROFILE", "my keys")], sigv4_block(|_| {}), "KEYS"),
         (&[], profile("chain"), "CHAIN-BY-KEYS"),
         (&[], profile("machine"), "ROLE-BY-MACHINE"),
         (&[], profile("program"), "PROGRAM"),
     ];
-    let (now, url) = (SystemTime::now(), Uri::from_static("https://aps/write"));
+    let now = SystemTime::now();
+    let url = Uri::from_static("https://aps/write");
     for (variables, block, expected) in cases {
         let signer = signer(variables, block).unwrap();
         let headers = signer
@@ -259,7 +263,7 @@ async fn check_sources(server: String) {
         (&[][..], profile("none"), "there is no profile \"none\""),
         (
             &[("AWS_EC2_METADATA_DISABLED", "true")],
-            block(|_| {}),
+            sigv4_block(|_| {}),
             "set access_key and secret_key",
         ),
     ] {
@@ -269,7 +273,7 @@ async fn check_sources(server: String) {
     let somewhere = |name: &str, value: &str| {
         let own = (name.to_owned(), value.to_owned());
         let server = server.clone();
-        Sigv4Signer::anywhere(&block(|_| {}), move |name| match name {
+        Sigv4Signer::anywhere(&sigv4_block(|_| {}), move |name| match name {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some(server.clone()),
             name => (name == own.0).then(|| own.1.clone()),
         })
@@ -282,6 +286,6 @@ async fn check_sources(server: String) {
         assert_eq!(signer.find_region().await.unwrap(), region);
     }
 
-    let nowhere = Sigv4Signer::with(&block(|_| {}), |_| None).unwrap_err();
+    let nowhere = Sigv4Signer::with(&sigv4_block(|_| {}), |_| None).unwrap_err();
     assert!(matches!(nowhere, Sigv4Error::MissingRegion), "{nowhere}");
 }

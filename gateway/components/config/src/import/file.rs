@@ -51,20 +51,20 @@ impl Arguments {
 /// # Errors
 /// Fails if the path cannot be read.
 pub fn module(path: &Path) -> Result<ModuleContent, ComponentError> {
-    let files = super::read(path, |path| path.display().to_string())?;
-    let folder = if path.is_dir() {
+    let files = super::read_sources(path, |path| path.display().to_string())?;
+    let directory = if path.is_dir() {
         path
     } else {
         path.parent().unwrap_or(path)
     };
-    let folder = if folder.as_os_str().is_empty() {
+    let directory = if directory.as_os_str().is_empty() {
         Path::new(".")
     } else {
-        folder
+        directory
     };
     Ok(ModuleContent {
         files,
-        path: Some(folder.display().to_string()),
+        path: Some(directory.display().to_string()),
         ..ModuleContent::default()
     })
 }

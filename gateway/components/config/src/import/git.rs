@@ -116,14 +116,15 @@ impl Arguments {
             let why = format!("is {revision:?}, which is not a valid branch, tag or commit name");
             return Err(ArgumentError::new("revision", why));
         }
-        let place = RepositoryUrl::of(&self.repository)
+
+        let url = RepositoryUrl::parse(&self.repository)
             .map_err(|why| ArgumentError::new("repository", why))?;
-        if self.basic_auth.is_some() && !matches!(place, RepositoryUrl::Web(..)) {
+        if self.basic_auth.is_some() && !matches!(url, RepositoryUrl::Web(..)) {
             let why = "has no effect unless the repository uses HTTP or HTTPS";
             return Err(ArgumentError::new("basic_auth", why));
         }
         if let Some(key) = &self.ssh_key {
-            if !matches!(place, RepositoryUrl::Ssh(_)) {
+            if !matches!(url, RepositoryUrl::Ssh(_)) {
                 let why = "has no effect unless the repository uses SSH";
                 return Err(ArgumentError::new("ssh_key", why));
             }
@@ -134,7 +135,8 @@ impl Arguments {
                 ));
             }
         }
-        checkout::inside(&self.path)
+
+        checkout::relative_path(&self.path)
             .map(drop)
             .map_err(|why| ArgumentError::new("path", why))
     }
@@ -142,34 +144,34 @@ impl Arguments {
     /// Returns the repository, with a separate directory under `storage` per revision so that a
     /// revision that fails to load does not remove the previous one's files.
     fn repository(&self, storage: PathBuf, id: &str) -> Result<GitRepository, ComponentError> {
-        let place = RepositoryUrl::of(&self.repository)?;
-        let sum = Sha256::digest(format!("{place}\n{}", self.revision));
+        let url = RepositoryUrl::parse(&self.repository)?;
+        let sum = Sha256::digest(format!("{url}\n{}", self.revision));
         let sum = HEXLOWER.encode(&sum[..4]);
         // The slash is the only character in a component ID that is invalid in a file name.
-        let folder = format!("{}-{sum}", id.replace('/', "+"));
+        let directory = format!("{}-{sum}", id.replace('/', "+"));
         let account = self.basic_auth.as_ref().map(|auth| GitCredentials {
             username: auth.username.clone(),
             password: auth.password.clone(),
         });
         Ok(GitRepository {
-            place,
+            url,
             revision: self.revision.clone(),
             account,
             key: self.ssh_key.clone(),
-            folder: storage.join(FOLDER).join(folder),
+            folder: storage.join(FOLDER).join(directory),
         })
     }
 
     /// Reads the module from the current checkout.
     fn module(&self, repository: &GitRepository) -> Result<ModuleContent, ComponentError> {
         let files = repository.files();
-        let inside = files.join(checkout::inside(&self.path)?);
+        let inside = files.join(checkout::relative_path(&self.path)?);
         let shown = |path: &std::path::Path| {
             let path = path.strip_prefix(&files).unwrap_or(path);
-            format!("{}@{}:{}", repository.place, self.revision, path.display())
+            format!("{}@{}:{}", repository.url, self.revision, path.display())
         };
         Ok(ModuleContent {
-            files: super::read(&inside, shown)?,
+            files: super::read_sources(&inside, shown)?,
             path: Some(files.display().to_string()),
             ..ModuleContent::default()
         })
@@ -237,7 +239,7 @@ impl graph::FetchExports for Component {
         let module = match self.pull().await {
             Ok(module) => module,
             Err(reason) => {
-                let module = self.kept().ok_or_else(|| reason.clone())?;
+                let module = self.last_pulled().ok_or_else(|| reason.clone())?;
                 let why = format!("{reason}; using the files from the last successful pull");
                 tracing::error!(component = %self.held.ctx.id(), "{why}");
                 *self.stale() = Some(why);
@@ -252,7 +254,8 @@ impl graph::FetchExports for Component {
 impl Component {
     /// Pulls the repository and reads the module.
     async fn pull(&self) -> Result<ModuleContent, ComponentError> {
-        let (arguments, repository) = (self.arguments.clone(), self.repository()?);
+        let arguments = self.arguments.clone();
+        let repository = self.repository()?;
         let stop = CancellationToken::new();
         // Dropping this future cancels the pull.
         let _guard = stop.clone().drop_guard();
@@ -270,7 +273,7 @@ impl Component {
     }
 
     /// Reads the module from the last successful pull, possibly of an earlier run.
-    fn kept(&self) -> Option<ModuleContent> {
+    fn last_pulled(&self) -> Option<ModuleContent> {
         let repository = self.repository().ok()?;
         repository.present()?;
         self.arguments.module(&repository).ok()

@@ -64,7 +64,10 @@ impl ModuleSlot {
 
 /// Reads a module from a file or from all `*.alloy` files in a directory. `shown` returns each
 /// file's display name.
-fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>, ComponentError> {
+fn read_sources(
+    path: &Path,
+    shown: impl Fn(&Path) -> String,
+) -> Result<Vec<SourceFile>, ComponentError> {
     let unreadable = |error| format!("cannot read {}: {error}", shown(path));
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok(vec![read_file(path, shown(path))?]);
@@ -100,17 +103,17 @@ mod tests {
 
     #[test]
     fn directory_import_reads_alloy_files_in_name_order() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for name in ["b.alloy", "a.alloy", "c.txt"] {
-            fs::write(folder.path().join(name), name).unwrap();
+            fs::write(directory.path().join(name), name).unwrap();
         }
-        fs::create_dir(folder.path().join("d.alloy")).unwrap();
+        fs::create_dir(directory.path().join("d.alloy")).unwrap();
         let shown = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
-        let files = read(folder.path(), shown).unwrap();
+        let files = read_sources(directory.path(), shown).unwrap();
         let names: Vec<&str> = files.iter().map(SourceFile::name).collect();
         assert_eq!(names, ["a.alloy", "b.alloy"]);
-        let one = read(&folder.path().join("c.txt"), shown).unwrap();
+        let one = read_sources(&directory.path().join("c.txt"), shown).unwrap();
         assert_eq!(one[0].text(), "c.txt");
-        assert!(read(&folder.path().join("absent"), shown).is_err());
+        assert!(read_sources(&directory.path().join("absent"), shown).is_err());
     }
 }

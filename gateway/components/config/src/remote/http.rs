@@ -71,7 +71,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (polls, exports) = (self.arguments.source.polls(), || self.exports());
+        let polls = self.arguments.source.polls();
+        let exports = || self.exports();
         let follow = self
             .content
             .follow(polls, &stop, || self.fetch_content(), exports);

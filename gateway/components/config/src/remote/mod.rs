@@ -54,6 +54,7 @@ impl<T: Clone + Default + PartialEq> CachedValue<T> {
                 () = stop.cancelled() => return,
                 fetched = fetched => fetched,
             };
+
             match fetched {
                 Ok(value) => {
                     self.ctx.report(Health::healthy("fetched the value"));

@@ -31,7 +31,7 @@ use support::{
     ArgumentError,
     blocks::{
         http_client::{HttpClient, HttpClientArguments, TlsConfig, url},
-        polled_url::polls,
+        polled_url::poll_timer,
     },
 };
 use syntax::{OptionalSecret, Secret};
@@ -132,22 +132,22 @@ impl Arguments {
         if self.poll_frequency <= POLL_MIN {
             return Err(ArgumentError::new("poll_frequency", "must be above 30s"));
         }
-        self.place()
+        self.bucket_and_key()
             .map(drop)
             .map_err(|why| ArgumentError::new("path", why))
     }
 
     /// Splits the path into bucket and object key.
-    fn place(&self) -> Result<(&str, &str), String> {
-        let place = self.path.strip_prefix("s3://");
-        let place = place.and_then(|place| place.split_once('/'));
-        let place = place.filter(|(bucket, file)| !bucket.is_empty() && !file.is_empty());
-        place.ok_or_else(|| format!("{:?} is not of the form s3://bucket/file", self.path))
+    fn bucket_and_key(&self) -> Result<(&str, &str), String> {
+        let parts = self.path.strip_prefix("s3://");
+        let parts = parts.and_then(|parts| parts.split_once('/'));
+        let parts = parts.filter(|(bucket, file)| !bucket.is_empty() && !file.is_empty());
+        parts.ok_or_else(|| format!("{:?} is not of the form s3://bucket/file", self.path))
     }
 
     fn signer(&self) -> Result<Sigv4Signer, Sigv4Error> {
         let Some(client) = &self.client else {
-            return Sigv4Signer::of("", "s3", None);
+            return Sigv4Signer::for_service("", "s3", None);
         };
         let region = match (&*client.signing_region, &*client.region) {
             ("", region) => region,
@@ -155,11 +155,11 @@ impl Arguments {
         };
         let key = client.secret.as_ref().map(|secret| (&*client.key, secret));
         let key = key.filter(|(name, _)| !name.is_empty());
-        let signer = Sigv4Signer::of(region, "s3", key);
+        let signer = Sigv4Signer::for_service(region, "s3", key);
         match signer {
             // Most S3-compatible services have no regions.
             Err(_) if region.is_empty() && !client.endpoint.is_empty() => {
-                Sigv4Signer::of(USUAL_REGION, "s3", key)
+                Sigv4Signer::for_service(USUAL_REGION, "s3", key)
             }
             signer => signer,
         }
@@ -171,17 +171,19 @@ impl Arguments {
         region: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Uri, ComponentError> {
-        let (bucket, file) = self.place()?;
+        let (bucket, file) = self.bucket_and_key()?;
         let file = utf8_percent_encode(file, PATH);
         let client = self.client.as_ref();
         let own = client.map_or("", |client| &client.region);
         let region = if own.is_empty() { region } else { own };
+
         let endpoint = client.map_or("", |client| &client.endpoint);
         let endpoint = match endpoint {
             "" => sigv4::endpoint(("S3", "s3"), region, variable),
             endpoint => endpoint.to_owned(),
         };
         let endpoint = endpoint.trim_end_matches('/');
+
         // An IP address has no subdomains.
         let is_ip = url(endpoint)?
             .host()
@@ -258,7 +260,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let mut polls = polls(self.arguments.poll_frequency);
+        let mut polls = poll_timer(self.arguments.poll_frequency);
         if !self.is_there.load(Ordering::Relaxed) {
             polls.reset_immediately();
         }
@@ -285,24 +287,30 @@ impl graph::FetchExports for Component {
 impl Component {
     async fn fetch_object(&self) -> Result<String, ComponentError> {
         let headers = self.signer.sign_get(&self.url).await?;
-        let asked = self
+        let request = self
             .client
             .get_whole(&self.url, &headers, TIMEOUT, CONTENT_BYTES_MAX);
-        let answer = asked.await?;
-        let (path, status) = (&self.arguments.path, answer.status());
+        let response = request.await?;
+        let path = &self.arguments.path;
+        let status = response.status();
         if status != StatusCode::OK {
-            let said = String::from_utf8_lossy(answer.body());
-            return Err(format!("{path}: {} returned {status}{}", self.url, why(&said)).into());
+            let body = String::from_utf8_lossy(response.body());
+            return Err(format!(
+                "{path}: {} returned {status}{}",
+                self.url,
+                error_details(&body)
+            )
+            .into());
         }
-        let text = String::from_utf8(answer.into_body().to_vec());
+        let text = String::from_utf8(response.into_body().to_vec());
         Ok(text.map_err(|_| format!("{path} is not valid UTF-8"))?)
     }
 }
 
 /// Extracts the code and message from an S3 error response.
-fn why(said: &str) -> String {
+fn error_details(body: &str) -> String {
     let part = |name: &str| {
-        let (_, rest) = said.split_once(&format!("<{name}>"))?;
+        let (_, rest) = body.split_once(&format!("<{name}>"))?;
         rest.split_once("</").map(|(text, _)| text)
     };
     match (part("Code"), part("Message")) {
@@ -317,7 +325,7 @@ mod tests {
 
     use super::*;
 
-    fn address(text: &str) -> Result<String, String> {
+    fn object_url(text: &str) -> Result<String, String> {
         let arguments = decode::<Arguments>(text)?;
         arguments
             .url("eu-west-1", |_| None)
@@ -345,15 +353,16 @@ mod tests {
                 "https://a.s3.us-east-2.amazonaws.com/b",
             ),
         ] {
-            assert_eq!(address(text).unwrap(), expected, "{text}");
+            assert_eq!(object_url(text).unwrap(), expected, "{text}");
         }
+
         for (bad, part) in [
             ("path = \"/a/b\"", "s3://bucket/file"),
             ("path = \"s3://a\"", "s3://bucket/file"),
             ("path = \"s3://a/b\"\npoll_frequency = \"30s\"", "above 30s"),
             ("path = \"s3://a/b\"\nclient {\nkey = \"a\"\n}", "neither"),
         ] {
-            let error = address(bad).unwrap_err();
+            let error = object_url(bad).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }
@@ -377,8 +386,8 @@ mod tests {
 
     #[test]
     fn errors_include_the_s3_code_and_message() {
-        let said = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
-        assert_eq!(why(said), ": AccessDenied, Access Denied");
-        assert_eq!(why("<html>"), "");
+        let body = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
+        assert_eq!(error_details(body), ": AccessDenied, Access Denied");
+        assert_eq!(error_details("<html>"), "");
     }
 }

@@ -40,7 +40,7 @@ use support::{
     ArgumentError,
     blocks::{
         http_client::{HttpClient, url},
-        polled_url::polls,
+        polled_url::poll_timer,
     },
 };
 use syntax::Secret;
@@ -132,7 +132,7 @@ impl Arguments {
                 format!("requires exactly one auth block, found {count}"),
             ));
         }
-        self.place()
+        self.secret_path()
             .map_err(|why| ArgumentError::new("path", why))?;
         url(&self.server)
             .map(drop)
@@ -140,7 +140,7 @@ impl Arguments {
     }
 
     /// The path of the secret in the server's API.
-    fn place(&self) -> Result<String, String> {
+    fn secret_path(&self) -> Result<String, String> {
         let (mount, name) = match self.key.as_str() {
             "" => self
                 .path
@@ -215,7 +215,8 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         }
-        let (polls, exports) = (polls(frequency), || self.exports());
+        let polls = poll_timer(frequency);
+        let exports = || self.exports();
         tokio::select! {
             () = self.data.follow(polls, &stop, || self.read(), exports) => {}
             () = self.keep_token_renewed() => {}
@@ -290,18 +291,18 @@ impl Component {
 
     /// Reads the secret's string values.
     async fn read(&self) -> Result<Data, ComponentError> {
-        let place = self.arguments.place()?;
-        let answer = self.request_secret(&place).await?;
-        let Some(data) = answer["data"]["data"].as_object() else {
+        let path = self.arguments.secret_path()?;
+        let response = self.request_secret(&path).await?;
+        let Some(data) = response["data"]["data"].as_object() else {
             return Err(format!(
-                "{place} has no data: check that the secrets engine is KV version 2"
+                "{path} has no data: check that the secrets engine is KV version 2"
             )
             .into());
         };
         let text = |(name, value): (&String, &Json)| match value.as_str() {
             Some(value) => Some((name.clone(), Secret::new(value))),
             None => {
-                tracing::warn!("skipping {name:?} in {place}: the value is not a string");
+                tracing::warn!("skipping {name:?} in {path}: the value is not a string");
                 None
             }
         };

@@ -101,13 +101,15 @@ impl RemoteConfigClient {
         let mut request = Request::new(Bytes::from(request.encode_to_vec()));
         (*request.method_mut(), *request.uri_mut()) = (Method::POST, url);
         *request.headers_mut() = headers;
-        let asked = self.client.send_whole(request, TIMEOUT, ANSWER_BYTES_MAX);
-        let answer = asked.await?;
-        let status = answer.status();
+
+        let pending = self.client.send_whole(request, TIMEOUT, ANSWER_BYTES_MAX);
+        let response = pending.await?;
+        let status = response.status();
         if status != StatusCode::OK {
-            return Err(format!("{address} {}", failure(status, answer.body())).into());
+            return Err(format!("{address} {}", describe_failure(status, response.body())).into());
         }
-        let kind = answer.headers().get(header::CONTENT_TYPE);
+
+        let kind = response.headers().get(header::CONTENT_TYPE);
         let is_protobuf = |kind: &HeaderValue| {
             let mut parts = kind.as_bytes().split(|byte| *byte == b';');
             parts
@@ -124,13 +126,14 @@ impl RemoteConfigClient {
             )
             .into());
         }
-        Ok(A::decode(answer.body().clone())
+
+        Ok(A::decode(response.body().clone())
             .map_err(|error| format!("failed to decode the response from {address}: {error}"))?)
     }
 }
 
 /// Formats an error response, with a troubleshooting hint.
-fn failure(status: StatusCode, body: &[u8]) -> String {
+fn describe_failure(status: StatusCode, body: &[u8]) -> String {
     let failure: ConnectError = serde_json::from_slice(body).unwrap_or_default();
     let mut words = match (failure.code.as_str(), failure.message) {
         ("", _) => String::new(),
@@ -164,7 +167,7 @@ mod tests {
             (500, "<html>", "answers 500 Internal Server Error"),
         ] {
             let status = StatusCode::from_u16(status).unwrap();
-            assert_eq!(failure(status, body.as_bytes()), expected);
+            assert_eq!(describe_failure(status, body.as_bytes()), expected);
         }
     }
 }

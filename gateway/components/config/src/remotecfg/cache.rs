@@ -30,7 +30,7 @@ struct InstanceSeed {
 ///
 /// # Errors
 /// Fails if a new ID cannot be saved.
-pub(super) fn identifier(storage: &Path) -> Result<String, ComponentError> {
+pub(super) fn load_or_create_id(storage: &Path) -> Result<String, ComponentError> {
     let path = storage.join(SEED);
     if let Ok(text) = fs::read(&path)
         && let Ok(seed) = serde_json::from_slice::<InstanceSeed>(&text)
@@ -44,7 +44,7 @@ pub(super) fn identifier(storage: &Path) -> Result<String, ComponentError> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let text = serde_json::to_vec(&seed)?;
-    write(&path, &text).map_err(|error| {
+    write_private(&path, &text).map_err(|error| {
         let path = path.display();
         format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
     })?;
@@ -89,18 +89,19 @@ impl ConfigCache {
     /// Fails if the file cannot be written. The previous one is left intact.
     pub(super) async fn write(&self, text: String) -> Result<(), ComponentError> {
         let path = self.path.clone();
-        let written = tokio::task::spawn_blocking(move || write(&path, text.as_bytes())).await;
+        let written =
+            tokio::task::spawn_blocking(move || write_private(&path, text.as_bytes())).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.with_context(|| format!("cannot write {}", self.path.display()))
     }
 }
 
 /// Writes a file atomically, readable only by its owner.
-fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+fn write_private(path: &Path, text: &[u8]) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
 
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
     }
     let new = path.with_extension("new");
     let mut file = fs::OpenOptions::new()
@@ -120,23 +121,21 @@ mod tests {
 
     #[test]
     fn identifier_is_persistent() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = identifier(folder.path()).unwrap();
-        assert_eq!(identifier(folder.path()).unwrap(), first);
+        let directory = tempfile::tempdir().unwrap();
+        let first = load_or_create_id(directory.path()).unwrap();
+        assert_eq!(load_or_create_id(directory.path()).unwrap(), first);
         let parts: Vec<usize> = first.split('-').map(str::len).collect();
         assert_eq!(parts, [8, 4, 4, 4, 12], "{first}");
         assert_eq!(&first[14..15], "4");
-        fs::write(folder.path().join(SEED), "broken").unwrap();
-        assert_ne!(identifier(folder.path()).unwrap(), first);
+        fs::write(directory.path().join(SEED), "broken").unwrap();
+        assert_ne!(load_or_create_id(directory.path()).unwrap(), first);
     }
 
     #[tokio::test]
     async fn cache_is_separate_per_server_and_gateway() {
-        let folder = tempfile::tempdir().unwrap();
-        let (one, other) = (
-            ConfigCache::new(folder.path(), "a"),
-            ConfigCache::new(folder.path(), "b"),
-        );
+        let directory = tempfile::tempdir().unwrap();
+        let one = ConfigCache::new(directory.path(), "a");
+        let other = ConfigCache::new(directory.path(), "b");
         assert_eq!(one.read().await.unwrap(), None);
         one.write("logging { }".to_owned()).await.unwrap();
         one.write("tracing { }".to_owned()).await.unwrap();

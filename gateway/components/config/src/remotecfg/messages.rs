@@ -115,7 +115,7 @@ pub struct UnregisterCollectorRequest {
 pub struct EmptyResponse {}
 
 /// Wraps configuration text in an [`EffectiveConfig`].
-pub fn effective(text: &str) -> EffectiveConfig {
+pub fn effective_config(text: &str) -> EffectiveConfig {
     let file = AgentConfigFile {
         body: text.as_bytes().to_vec(),
         content_type: "text/plain".to_owned(),

@@ -38,6 +38,7 @@ impl RemoteConfigMetrics {
     pub(super) fn new(metrics: &MetricsRegistry) -> Self {
         let gauge = |name, help: &str| metrics.single(name, help, Gauge::default);
         let counter = |name, help: &str| metrics.single(name, help, Counter::default);
+
         Self {
             hash: metrics.family("remotecfg_hash", "Hash of the running remote configuration"),
             received: metrics.family(
@@ -75,7 +76,7 @@ impl RemoteConfigMetrics {
 
 impl RemoteConfigMetrics {
     /// Records the duration of a request.
-    pub(super) fn answered(&self, after: Duration) {
+    pub(super) fn observe_duration(&self, after: Duration) {
         self.duration.observe(after.as_secs_f64());
     }
 
@@ -100,12 +101,12 @@ impl RemoteConfigMetrics {
 
     /// Records the hash of a received configuration.
     pub(super) fn received(&self, hash: &str) {
-        only(&self.received, hash);
+        expose_only(&self.received, hash);
     }
 
     /// Records the hash of the running configuration.
     pub(super) fn loaded(&self, hash: &str) {
-        only(&self.hash, hash);
+        expose_only(&self.hash, hash);
         self.successful.set(1);
     }
 
@@ -123,7 +124,7 @@ impl RemoteConfigMetrics {
 }
 
 /// Exposes this hash as the family's only series.
-fn only(family: &Family<HashLabels, Gauge>, hash: &str) {
+fn expose_only(family: &Family<HashLabels, Gauge>, hash: &str) {
     family.clear();
     let hash = hash.to_owned();
     family.get_or_create(&HashLabels { hash }).set(1);

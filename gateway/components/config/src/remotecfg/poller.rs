@@ -14,7 +14,7 @@ use super::{
     cache::ConfigCache,
     messages::{
         ConfigStatus, EffectiveConfig, GetConfigRequest, GetConfigResponse,
-        RegisterCollectorRequest, RemoteConfigStatus, effective,
+        RegisterCollectorRequest, RemoteConfigStatus, effective_config,
     },
     metrics::RemoteConfigMetrics,
 };
@@ -86,8 +86,8 @@ pub(super) struct ConfigPoller {
     api: RemoteConfigClient,
     identity: CollectorIdentity,
     cache: ConfigCache,
-    beside: Arc<RemoteGraphHandle>,
-    meters: RemoteConfigMetrics,
+    remote_graph: Arc<RemoteGraphHandle>,
+    metrics: RemoteConfigMetrics,
     is_registered: bool,
     /// The server's hash of the last configuration it sent.
     remote_hash: String,
@@ -105,8 +105,8 @@ impl ConfigPoller {
         api: RemoteConfigClient,
         identity: CollectorIdentity,
         cache: ConfigCache,
-        beside: Arc<RemoteGraphHandle>,
-        meters: RemoteConfigMetrics,
+        remote_graph: Arc<RemoteGraphHandle>,
+        metrics: RemoteConfigMetrics,
     ) -> Self {
         let status = ReportedValue {
             now: Some(RemoteConfigStatus::default()),
@@ -116,8 +116,8 @@ impl ConfigPoller {
             api,
             identity,
             cache,
-            beside,
-            meters,
+            remote_graph,
+            metrics,
             is_registered: false,
             remote_hash: String::new(),
             received: None,
@@ -155,13 +155,13 @@ impl ConfigPoller {
             }
         }
         // After a reload, the new instance keeps the registration.
-        if self.beside.is_last() {
+        if self.remote_graph.is_last() {
             self.leave().await;
         }
     }
 
     async fn leave(&self) {
-        self.meters.ended();
+        self.metrics.ended();
         let leave = timeout(LEAVE_TIMEOUT, self.api.unregister(&self.identity.id));
         if self.is_registered
             && let Ok(Err(error)) = leave.await
@@ -183,8 +183,8 @@ impl ConfigPoller {
         self.is_registered |= registered.is_ok();
         match fetched {
             Ok(response) => {
-                self.meters.answered(after);
-                self.meters.attempted(response.not_modified);
+                self.metrics.observe_duration(after);
+                self.metrics.attempted(response.not_modified);
                 if response.not_modified {
                     self.not_modified().await
                 } else {
@@ -193,11 +193,12 @@ impl ConfigPoller {
             }
             Err(error) => {
                 self.mark_unreported();
-                self.meters.failed();
-                self.becomes(ConfigStatus::Failed, &error.to_string());
+                self.metrics.failed();
+                self.set_status(ConfigStatus::Failed, &error.to_string());
                 return Err(error);
             }
         }
+
         if self.status.is_new() || self.effective.is_new() {
             self.report_status().await;
         }
@@ -213,14 +214,15 @@ impl ConfigPoller {
     /// Queries the server. On the first poll, loads the cached configuration if the server is slow
     /// or fails.
     async fn poll_once(&mut self, is_first: bool) -> PollResult {
-        let (api, id) = (self.api.clone(), &self.identity);
+        let api = self.api.clone();
+        let id = &self.identity;
         let register = (!self.is_registered).then(|| RegisterCollectorRequest {
             id: id.id.clone(),
             name: id.name.clone(),
             local_attributes: id.attributes.clone(),
         });
         let request = self.request();
-        let mut asked = pin!(async move {
+        let mut polling = pin!(async move {
             let registered = match register {
                 Some(register) => api.register(&register).await,
                 None => Ok(()),
@@ -234,17 +236,18 @@ impl ConfigPoller {
                 after,
             }
         });
+
         if !is_first {
-            return asked.await;
+            return polling.await;
         }
-        if let Ok(answer) = timeout(FIRST_POLL_TIMEOUT, &mut asked).await {
-            if answer.fetched.is_err() {
-                self.load_kept().await;
+        if let Ok(result) = timeout(FIRST_POLL_TIMEOUT, &mut polling).await {
+            if result.fetched.is_err() {
+                self.load_cached().await;
             }
-            return answer;
+            return result;
         }
-        self.load_kept().await;
-        asked.await
+        self.load_cached().await;
+        polling.await
     }
 
     /// Builds a configuration request that includes any status changes.
@@ -264,7 +267,7 @@ impl ConfigPoller {
         let request = self.request();
         let since = Instant::now();
         match self.api.get_config(&request).await {
-            Ok(_) => self.meters.answered(since.elapsed()),
+            Ok(_) => self.metrics.observe_duration(since.elapsed()),
             Err(_) => self.mark_unreported(),
         }
     }
@@ -281,8 +284,8 @@ impl ConfigPoller {
         } else if self.loaded == self.received
             && let Some(sum) = &self.loaded
         {
-            self.meters.loaded(sum);
-            self.becomes(ConfigStatus::Applied, "");
+            self.metrics.loaded(sum);
+            self.set_status(ConfigStatus::Applied, "");
         }
     }
 
@@ -291,19 +294,19 @@ impl ConfigPoller {
         if !response.hash.is_empty() {
             self.remote_hash = response.hash;
         }
-        let sum = sum(&response.content);
+        let sum = short_hash(&response.content);
         if self.received.as_ref() == Some(&sum) {
             return self.not_modified().await;
         }
         self.received = Some(sum.clone());
         self.refused = None;
-        self.meters.received(&sum);
+        self.metrics.received(&sum);
         if self.loaded.as_ref() == Some(&sum) {
             // Already running: a bad change was reverted, or it was loaded from the cache.
-            self.meters.loaded(&sum);
-            return self.becomes(ConfigStatus::Applied, "");
+            self.metrics.loaded(&sum);
+            return self.set_status(ConfigStatus::Applied, "");
         }
-        self.becomes(ConfigStatus::Applying, "");
+        self.set_status(ConfigStatus::Applying, "");
         self.load_received(response.content).await;
     }
 
@@ -311,21 +314,21 @@ impl ConfigPoller {
         match self.load(&text).await {
             Ok(()) => {
                 tracing::info!(block = "remotecfg", "loaded the remote configuration");
-                self.becomes(ConfigStatus::Applied, "");
+                self.set_status(ConfigStatus::Applied, "");
                 if let Err(error) = self.cache.write(text).await {
                     tracing::error!(block = "remotecfg", "{error}");
                 }
             }
             Err(mistakes) => {
-                self.meters.not_loaded();
-                self.becomes(ConfigStatus::Failed, &mistakes);
+                self.metrics.not_loaded();
+                self.set_status(ConfigStatus::Failed, &mistakes);
                 self.refused = Some(RejectedConfig { text, mistakes });
             }
         }
     }
 
     /// Loads the cached configuration, if any.
-    async fn load_kept(&mut self) {
+    async fn load_cached(&mut self) {
         let text = match self.cache.read().await {
             Ok(Some(text)) => text,
             Ok(None) => return,
@@ -346,19 +349,19 @@ impl ConfigPoller {
     /// Replaces the running configuration. As in Alloy, an empty one changes nothing.
     async fn load(&mut self, text: &str) -> Result<(), String> {
         if !text.is_empty() {
-            self.beside
+            self.remote_graph
                 .run(text.to_owned())
                 .await
                 .map_err(|error| error.to_string())?;
-            self.effective.now = Some(effective(text));
+            self.effective.now = Some(effective_config(text));
         }
-        let sum = sum(text);
-        self.meters.loaded(&sum);
-        self.loaded = Some(sum);
+        let hash = short_hash(text);
+        self.metrics.loaded(&hash);
+        self.loaded = Some(hash);
         Ok(())
     }
 
-    fn becomes(&mut self, status: ConfigStatus, error: &str) {
+    fn set_status(&mut self, status: ConfigStatus, error: &str) {
         self.status.now = Some(RemoteConfigStatus {
             status: status.into(),
             error_message: error.to_owned(),
@@ -367,7 +370,7 @@ impl ConfigPoller {
 }
 
 /// A short hash that identifies a configuration.
-fn sum(text: &str) -> String {
+fn short_hash(text: &str) -> String {
     let sum = Sha256::digest(text);
     HEXLOWER.encode(&sum[..8])
 }

@@ -138,7 +138,7 @@ impl CredentialVerifier for LoginMethods {
         Box::pin(async move {
             let token = extract_token(header);
             let hash: [u8; 32] = Sha256::digest(&token).into();
-            let principal = jwt::verify(&self.issuers, &token, hash).await?;
+            let principal = jwt::verify_token(&self.issuers, &token, hash).await?;
 
             principal.or_else(|| self.tokens.get(&hash)).ok_or_else(
                 || match jwt::explain_untrusted(&token) {

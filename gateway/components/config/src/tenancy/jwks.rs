@@ -194,7 +194,8 @@ impl KeyCache {
     }
 
     async fn get(&self, address: &str) -> Result<Value, ComponentError> {
-        let (address, headers) = (url(address)?, HeaderMap::new());
+        let address = url(address)?;
+        let headers = HeaderMap::new();
         let response = self
             .client
             .get_whole(&address, &headers, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX);

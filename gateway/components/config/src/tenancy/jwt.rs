@@ -118,7 +118,7 @@ impl SharedVerifiers {
 }
 
 /// Returns the login in a token, or `None` if it is not a JWT from one of the issuers.
-pub(super) async fn verify(
+pub(super) async fn verify_token(
     issuers: &[Arc<JwtVerifier>],
     token: &str,
     hash: [u8; 32],
@@ -148,7 +148,7 @@ pub(super) async fn verify(
     result
 }
 
-/// Explains why [`verify`] did not recognise a token, if the token is a JWT.
+/// Explains why [`verify_token`] did not recognise a token, if the token is a JWT.
 pub(super) fn explain_untrusted(token: &str) -> Option<String> {
     let claims: Value = insecure_decode_claims(token).ok()?;
     Some(if insecure_decode::<Value>(token).is_ok() {
@@ -267,6 +267,7 @@ impl ClaimRules<'_> {
         validation.set_issuer(&[&self.issuer]);
         validation.validate_nbf = true;
         validation.leeway = self.clock_skew.as_secs();
+
         for key in keys.candidates(header) {
             let error = match jsonwebtoken::decode(token, key, &validation) {
                 Ok(token) => return Ok(Some(token.claims)),

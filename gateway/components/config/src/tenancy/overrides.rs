@@ -330,17 +330,17 @@ impl TenantSettings {
     }
 
     fn number(&mut self, key: &'static str) -> Result<Option<f64>, ComponentError> {
-        self.read(key, "a number that is not negative", number)
+        self.read(key, "a number that is not negative", read_number)
     }
 
     fn count(&mut self, key: &'static str) -> Result<Option<u64>, ComponentError> {
-        self.read(key, "a whole number that is not negative", count)
+        self.read(key, "a whole number that is not negative", read_count)
     }
 
     fn size(&mut self, key: &'static str) -> Result<Option<ByteSize>, ComponentError> {
         self.read(key, "a size such as 10MiB", |value| {
             let with_unit = || value.as_str()?.replace(' ', "").parse().ok();
-            count(value).map(ByteSize).or_else(with_unit)
+            read_count(value).map(ByteSize).or_else(with_unit)
         })
     }
 
@@ -363,7 +363,7 @@ impl TenantSettings {
     }
 }
 
-fn number(value: &Value) -> Option<f64> {
+fn read_number(value: &Value) -> Option<f64> {
     let quoted = || value.as_str()?.replace('_', "").parse().ok();
     value
         .as_f64()
@@ -372,8 +372,8 @@ fn number(value: &Value) -> Option<f64> {
 }
 
 /// Helm renders large integers as `1.5e+06`.
-fn count(value: &Value) -> Option<u64> {
-    let whole = number(value).filter(|number| number.fract() == 0.0);
+fn read_count(value: &Value) -> Option<u64> {
+    let whole = read_number(value).filter(|number| number.fract() == 0.0);
     whole.map(|number| number as u64)
 }
 
@@ -381,7 +381,7 @@ fn count(value: &Value) -> Option<u64> {
 mod tests {
     use super::{OverridesFormat::*, *};
 
-    fn parse(
+    fn parse_limits(
         format: OverridesFormat,
         text: &str,
     ) -> Result<HashMap<String, TenantLimits>, ComponentError> {
@@ -396,7 +396,7 @@ mod tests {
             .collect()
     }
 
-    fn rate(limits: &TenantLimits) -> (String, Option<f64>, Option<f64>) {
+    fn first_rate(limits: &TenantLimits) -> (String, Option<f64>, Option<f64>) {
         let (key, rate) = limits.rates.first_key_value().unwrap();
         (key.to_string(), rate.per_second, rate.burst)
     }
@@ -411,11 +411,11 @@ mod tests {
         for tenant in 0..2000 {
             text += &format!("  {tenant:04}:\r\n    <<: *small\r\n    ingestion_rate: 5\r\n");
         }
-        let tenants = parse(Mimir, &text).unwrap();
+        let tenants = parse_limits(Mimir, &text).unwrap();
         let expected = ("metrics.items_per_second".to_owned(), Some(5.0), Some(15.0));
-        assert_eq!(rate(&tenants["0042"]), expected);
+        assert_eq!(first_rate(&tenants["0042"]), expected);
         assert_eq!(tenants["0042"].active_series, Some(1_500_000));
-        assert_eq!(rate(&tenants["small"]).1, Some(10_000.0));
+        assert_eq!(first_rate(&tenants["small"]).1, Some(10_000.0));
     }
 
     #[test]
@@ -424,8 +424,8 @@ mod tests {
                     max_global_streams_per_user: 7, retention_period: 1d}}";
         let corten = "overrides: {a: {active_streams: 7, \
                       logs: {bytes_per_second: 524288, burst_bytes: 6 MiB}}}";
-        let loki = &parse(Loki, loki).unwrap()["a"];
-        let corten = &parse(Corten, corten).unwrap()["a"];
+        let loki = &parse_limits(Loki, loki).unwrap()["a"];
+        let corten = &parse_limits(Corten, corten).unwrap()["a"];
         assert_eq!(loki.rates, corten.rates);
         assert_eq!(loki.active_streams, corten.active_streams);
     }
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn empty_documents_have_no_overrides() {
         for text in ["", "# none\n", "overrides:\n", "{}", "---\noverrides: {}"] {
-            assert!(parse(Corten, text).unwrap().is_empty(), "{text:?}");
+            assert!(parse_limits(Corten, text).unwrap().is_empty(), "{text:?}");
         }
     }
 
@@ -465,7 +465,7 @@ mod tests {
             (Corten, "overrides: {a: {weight: 0}}", "at least 1"),
             (Corten, "overrides:\n  a: {}\n  a: {}", "duplicate"),
         ] {
-            let error = parse(format, text).unwrap_err().to_string();
+            let error = parse_limits(format, text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

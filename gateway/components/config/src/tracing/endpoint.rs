@@ -42,26 +42,30 @@ impl SpanEndpoint {
     /// # Errors
     /// Fails if a variable has an invalid or unsupported value.
     pub(super) fn from_environment() -> Result<Option<Self>, ComponentError> {
-        let Some((endpoint_name, endpoint)) = variable("ENDPOINT") else {
+        let Some((endpoint_name, endpoint)) = otlp_variable("ENDPOINT") else {
             return Ok(None);
         };
-        let (name, protocol) = variable("PROTOCOL").unwrap_or_default();
+
+        let (name, protocol) = otlp_variable("PROTOCOL").unwrap_or_default();
         let builder = SpanExporter::builder();
         let exporter = match &*protocol {
             "" | "http/protobuf" => {
                 let client = HttpClientAdapter {
-                    client: client(&endpoint)?,
-                    timeout: timeout()?,
+                    client: build_client(&endpoint)?,
+                    timeout: export_timeout()?,
                 };
                 builder.with_http().with_http_client(client).build()
             }
             "grpc" => {
-                let is_insecure = variable("INSECURE")
+                let is_insecure = otlp_variable("INSECURE")
                     .is_some_and(|(_, value)| value.eq_ignore_ascii_case("true"));
                 let uri = grpc_uri(&endpoint, is_insecure).ok_or_else(|| {
                     format!("{endpoint_name} must be host:port or an http or https URL")
                 })?;
-                builder.with_tonic().with_channel(channel(uri)?).build()
+                builder
+                    .with_tonic()
+                    .with_channel(lazy_channel(uri)?)
+                    .build()
             }
             _ => {
                 return Err(format!(
@@ -70,6 +74,7 @@ impl SpanEndpoint {
                 .into());
             }
         };
+
         let mut exporter =
             exporter.map_err(|error| format!("OTEL_EXPORTER_OTLP_ENDPOINT: {error}"))?;
         exporter.set_resource(&resource());
@@ -97,7 +102,7 @@ impl fmt::Debug for SpanEndpoint {
 
 /// Returns the name and value of the trace-specific variable, falling back to the one for all
 /// signals.
-fn variable(what: &str) -> Option<(String, String)> {
+fn otlp_variable(what: &str) -> Option<(String, String)> {
     let names = [
         format!("OTEL_EXPORTER_OTLP_TRACES_{what}"),
         format!("OTEL_EXPORTER_OTLP_{what}"),
@@ -108,8 +113,8 @@ fn variable(what: &str) -> Option<(String, String)> {
     })
 }
 
-fn timeout() -> Result<Duration, String> {
-    let Some((name, value)) = variable("TIMEOUT") else {
+fn export_timeout() -> Result<Duration, String> {
+    let Some((name, value)) = otlp_variable("TIMEOUT") else {
         return Ok(TIMEOUT);
     };
     let milliseconds = value
@@ -122,7 +127,8 @@ fn dial_settings(
     is_encrypted: bool,
     versions: HttpVersions,
 ) -> Result<dial::DialSettings, ComponentError> {
-    let pem = |what: &str| variable(what).map(|(_, path)| PemSource::File(PathBuf::from(path)));
+    let pem =
+        |what: &str| otlp_variable(what).map(|(_, path)| PemSource::File(PathBuf::from(path)));
     let settings = tls::TlsSettings {
         ca: pem("CERTIFICATE"),
         certificate: pem("CLIENT_CERTIFICATE"),
@@ -150,7 +156,7 @@ fn grpc_uri(endpoint: &str, is_insecure: bool) -> Option<Uri> {
 }
 
 /// Creates a channel that connects on first use, with Corten's TLS and proxy support.
-fn channel(uri: Uri) -> Result<Channel, ComponentError> {
+fn lazy_channel(uri: Uri) -> Result<Channel, ComponentError> {
     let is_encrypted = uri.scheme_str() == Some("https");
     let dialer = dial::Dialer::new(dial_settings(is_encrypted, HttpVersions::Http2)?);
     let connector = tower::service_fn(move |uri: Uri| {
@@ -158,7 +164,7 @@ fn channel(uri: Uri) -> Result<Channel, ComponentError> {
         async move { dialer.dial(&uri, None).await.map(TokioIo::new) }
     });
     Ok(Channel::builder(uri)
-        .timeout(timeout()?)
+        .timeout(export_timeout()?)
         .executor(OptionalRuntime)
         .connect_with_connector_lazy(connector))
 }
@@ -174,7 +180,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for OptionalRuntime {
     }
 }
 
-fn client(endpoint: &str) -> Result<PooledClient, ComponentError> {
+fn build_client(endpoint: &str) -> Result<PooledClient, ComponentError> {
     Ok(PooledClient::new(ClientSettings {
         dial: dial_settings(endpoint.starts_with("https:"), HttpVersions::All)?,
         idle_per_host: 1,
@@ -198,20 +204,20 @@ impl fmt::Debug for HttpClientAdapter {
 }
 
 impl HttpClient for HttpClientAdapter {
-    fn send_bytes<'client, 'answer>(
+    fn send_bytes<'client, 'future>(
         &'client self,
         request: Request<Bytes>,
-    ) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'answer>>
+    ) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'future>>
     where
-        'client: 'answer,
-        Self: 'answer,
+        'client: 'future,
+        Self: 'future,
     {
         Box::pin(async move {
             let request = request.map(Full::new);
-            let answer = self.client.send(request, self.timeout).await?;
-            let mut response = Response::new(answer.body);
-            *response.status_mut() = answer.status;
-            *response.headers_mut() = answer.headers;
+            let received = self.client.send(request, self.timeout).await?;
+            let mut response = Response::new(received.body);
+            *response.status_mut() = received.status;
+            *response.headers_mut() = received.headers;
             Ok(response)
         })
     }
@@ -238,6 +244,6 @@ mod tests {
 
     #[test]
     fn channel_can_be_built_without_a_runtime() {
-        assert!(channel(Uri::from_static("http://127.0.0.1:1")).is_ok());
+        assert!(lazy_channel(Uri::from_static("http://127.0.0.1:1")).is_ok());
     }
 }

@@ -123,19 +123,19 @@ impl SamplingStrategies {
     /// Polls the server for strategies. The previous ones stay in effect while it is unavailable.
     pub(super) async fn follow(&self) -> Infallible {
         let mut last = None;
-        let mut is_silent = false;
+        let mut is_failing = false;
         loop {
             match self.fetch_strategies().await {
-                Ok(answer) => {
-                    is_silent = false;
-                    if last.as_ref() != Some(&answer) {
-                        let strategy = SamplingStrategy::new(&answer, self.operations_max);
+                Ok(response) => {
+                    is_failing = false;
+                    if last.as_ref() != Some(&response) {
+                        let strategy = SamplingStrategy::new(&response, self.operations_max);
                         self.current.store(Arc::new(strategy));
-                        last = Some(answer);
+                        last = Some(response);
                     }
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut is_silent, true) {
+                    if !std::mem::replace(&mut is_failing, true) {
                         let url = self.uri.to_string();
                         tracing::warn!(
                             url,
@@ -151,17 +151,17 @@ impl SamplingStrategies {
 
     async fn fetch_strategies(&self) -> Result<StrategyResponse, ComponentError> {
         let request = Request::get(self.uri.clone()).body(Full::new(Bytes::new()))?;
-        let answer = self.client.send(request, TIMEOUT).await;
-        let answer = answer?;
-        if !answer.status.is_success() {
-            return Err(format!("the server returned {}", answer.status).into());
+        let response = self.client.send(request, TIMEOUT).await;
+        let response = response?;
+        if !response.status.is_success() {
+            return Err(format!("the server returned {}", response.status).into());
         }
-        let answer: StrategyResponse =
-            serde_json::from_slice(&answer.body).context("invalid Jaeger sampling response")?;
-        if answer == StrategyResponse::default() {
+        let response: StrategyResponse =
+            serde_json::from_slice(&response.body).context("invalid Jaeger sampling response")?;
+        if response == StrategyResponse::default() {
             return Err("the response contains no strategy".into());
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -231,8 +231,8 @@ struct OperationSampler {
 }
 
 impl SamplingStrategy {
-    fn new(answer: &StrategyResponse, operations_max: usize) -> Self {
-        if let Some(sampling) = &answer.operation_sampling {
+    fn new(response: &StrategyResponse, operations_max: usize) -> Self {
+        if let Some(sampling) = &response.operation_sampling {
             let lower_bound = sampling.default_lower_bound_traces_per_second;
             let strategies = sampling.per_operation_strategies.iter();
             let rules = strategies.take(operations_max).map(|strategy| {
@@ -249,12 +249,12 @@ impl SamplingStrategy {
                 rules: Mutex::new(rules.collect()),
             });
         }
-        if let Some(sampling) = &answer.probabilistic_sampling {
+        if let Some(sampling) = &response.probabilistic_sampling {
             return Self::Fraction(sampling.sampling_rate);
         }
-        let rate = answer.rate_limiting_sampling.as_ref();
+        let rate = response.rate_limiting_sampling.as_ref();
         let rate = rate.map_or(0.0, |rate| rate.max_traces_per_second);
-        Self::Rate(bucket(rate))
+        Self::Rate(rate_bucket(rate))
     }
 
     fn keeps(&self, trace: TraceId, name: &str) -> bool {
@@ -286,7 +286,7 @@ impl OperationSampler {
     fn new(fraction: f64, lower_bound: f64) -> Self {
         Self {
             fraction,
-            at_least: bucket(lower_bound),
+            at_least: rate_bucket(lower_bound),
         }
     }
 
@@ -298,7 +298,7 @@ impl OperationSampler {
 }
 
 /// Creates a token bucket with a burst of at least one trace, unless the rate is zero.
-fn bucket(per_second: f64) -> TokenBucket {
+fn rate_bucket(per_second: f64) -> TokenBucket {
     let capacity = if per_second > 0.0 {
         per_second.max(1.0)
     } else {
@@ -312,39 +312,42 @@ mod tests {
     use super::*;
 
     /// Samples the lowest, middle and highest trace IDs.
-    fn kept(strategy: &SamplingStrategy, name: &str) -> [bool; 3] {
+    fn sampling_decisions(strategy: &SamplingStrategy, name: &str) -> [bool; 3] {
         [0, u64::MAX / 2, u64::MAX]
             .map(|last| strategy.keeps(TraceId::from(u128::from(last)), name))
     }
 
-    fn strategy(text: &str) -> SamplingStrategy {
+    fn parse_strategy(text: &str) -> SamplingStrategy {
         SamplingStrategy::new(&serde_json::from_str(text).unwrap(), 2)
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_strategy_samples_as_configured() {
-        let share = strategy(
+        let share = parse_strategy(
             r#"{"strategyType":"PROBABILISTIC","probabilisticSampling":{"samplingRate":0.6}}"#,
         );
-        assert_eq!(kept(&share, "a"), [true, true, false]);
+        assert_eq!(sampling_decisions(&share, "a"), [true, true, false]);
 
-        let rate = strategy(
+        let rate = parse_strategy(
             r#"{"strategyType":"RATE_LIMITING","rateLimitingSampling":{"maxTracesPerSecond":2}}"#,
         );
-        assert_eq!(kept(&rate, "a"), [true, true, false]);
+        assert_eq!(sampling_decisions(&rate, "a"), [true, true, false]);
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(kept(&rate, "a"), [true, false, false]);
+        assert_eq!(sampling_decisions(&rate, "a"), [true, false, false]);
 
-        let operations = strategy(
+        let operations = parse_strategy(
             r#"{"operationSampling":{"defaultSamplingProbability":0.0,
                 "defaultLowerBoundTracesPerSecond":0.1,
                 "perOperationStrategies":[
                     {"operation":"all","probabilisticSampling":{"samplingRate":1}}]}}"#,
         );
-        assert_eq!(kept(&operations, "all"), [true, true, true]);
-        assert_eq!(kept(&operations, "new"), [true, false, false]);
+        assert_eq!(sampling_decisions(&operations, "all"), [true, true, true]);
+        assert_eq!(sampling_decisions(&operations, "new"), [true, false, false]);
         // Two names have their own rules; the third has no minimum rate.
-        assert_eq!(kept(&operations, "one more"), [false, false, false]);
+        assert_eq!(
+            sampling_decisions(&operations, "one more"),
+            [false, false, false]
+        );
     }
 
     #[test]

@@ -63,8 +63,8 @@ impl AwsAccount {
         if self.endpoint.is_empty() {
             return Ok(());
         }
-        let place = self.client.at(&self.endpoint);
-        place
+        let parsed = self.client.at(&self.endpoint);
+        parsed
             .map(drop)
             .map_err(|why| ArgumentError::new("endpoint", why))
     }
@@ -72,7 +72,8 @@ impl AwsAccount {
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let signed = "has no effect: AWS requests are authenticated with SigV4";
         let credentials = self.client.credentials().map(|name| (name, signed));
-        let (name, key) = (!self.access_key.is_empty(), self.key().is_some());
+        let name = !self.access_key.is_empty();
+        let key = self.key().is_some();
         let half = match (name, key) {
             (true, false) => Some(("access_key", "has no effect without secret_key")),
             (false, true) => Some(("secret_key", "has no effect without access_key")),
@@ -114,8 +115,8 @@ impl AwsClient {
 
     /// Returns the cached session, or opens a new one.
     pub(crate) async fn session(&self) -> Result<Arc<AwsSession>, ComponentError> {
-        let kept = self.session.lock().clone();
-        if let Some(session) = kept {
+        let cached = self.session.lock().clone();
+        if let Some(session) = cached {
             return Ok(session);
         }
         let session = Arc::new(self.open().await?);
@@ -182,6 +183,7 @@ impl AwsClient {
             .account
             .client
             .at(&format!("{}/", url.trim_end_matches('/')))?;
+
         let endpoint = AwsEndpoint {
             client: self.client.clone(),
             signer,
@@ -220,7 +222,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_throttling_and_server_errors_are_retried() {
-        let (ok, unavailable) = ((200, ""), (503, "RequestLimitExceeded"));
+        let ok = (200, "");
+        let unavailable = (503, "RequestLimitExceeded");
         let throttled = (400, r#"{"__type": "ThrottlingException"}"#);
         assert_eq!(final_status(&[unavailable, throttled, ok]).await, 200);
         assert_eq!(

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{Arguments, AwsService, AwsSession, labels::set_tags};
-use crate::json::{PrefixedLabels, list, text};
+use crate::json::{PrefixedLabels, as_list, to_text};
 
 pub(super) const SERVICE: AwsService = AwsService {
     name: "ECS",
@@ -52,7 +52,7 @@ struct ClusterResources<'a> {
     interfaces: ResourceIndex<'a>,
 }
 
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     ecs: &AwsSession,
     ec2: &AwsSession,
     arguments: &Arguments,
@@ -62,9 +62,10 @@ pub(super) async fn targets(
         let arns = ecs
             .call_all("ListClusters", json!({}), "clusterArns")
             .await?;
-        names = distinct(&arns, Value::as_str);
+        names = distinct_ids(&arns, Value::as_str);
     }
-    let clusters = describe(ecs, ("DescribeClusters", "clusters"), &json!({}), names).await?;
+    let clusters =
+        describe_resources(ecs, ("DescribeClusters", "clusters"), &json!({}), names).await?;
     if clusters.is_empty() && !arguments.clusters.is_empty() {
         return Err(MissingClustersError(arguments.clusters.clone()).into());
     }
@@ -84,19 +85,20 @@ async fn cluster_targets(
 ) -> Result<Vec<Target>, ComponentError> {
     let scope = json!({"cluster": cluster["clusterArn"]});
     let arns = ecs.call_all("ListTasks", scope.clone(), "taskArns").await?;
-    let ids = distinct(&arns, Value::as_str);
-    let tasks = describe(ecs, ("DescribeTasks", "tasks"), &scope, ids).await?;
-    let ids = distinct(&tasks, service_name);
-    let services = describe(ecs, ("DescribeServices", "services"), &scope, ids).await?;
-    let ids = distinct(&tasks, |task| task["containerInstanceArn"].as_str());
-    let hosts = describe(
+    let ids = distinct_ids(&arns, Value::as_str);
+    let tasks = describe_resources(ecs, ("DescribeTasks", "tasks"), &scope, ids).await?;
+    let ids = distinct_ids(&tasks, service_name);
+    let services = describe_resources(ecs, ("DescribeServices", "services"), &scope, ids).await?;
+    let ids = distinct_ids(&tasks, |task| task["containerInstanceArn"].as_str());
+    let hosts = describe_resources(
         ecs,
         ("DescribeContainerInstances", "containerInstances"),
         &scope,
         ids,
     )
     .await?;
-    let ids = distinct(&hosts, |host| host["ec2InstanceId"].as_str());
+
+    let ids = distinct_ids(&hosts, |host| host["ec2InstanceId"].as_str());
     let reservations = find_in_ec2(
         ec2,
         ("DescribeInstances", "reservationSet"),
@@ -104,8 +106,8 @@ async fn cluster_targets(
         ids,
     )
     .await?;
-    let ids = distinct(&tasks, |task| {
-        detail(attachment(task)?, "networkInterfaceId").as_str()
+    let ids = distinct_ids(&tasks, |task| {
+        attachment_detail(network_attachment(task)?, "networkInterfaceId").as_str()
     });
     let interfaces = find_in_ec2(
         ec2,
@@ -114,9 +116,10 @@ async fn cluster_targets(
         ids,
     )
     .await?;
+
     let instances = reservations
         .iter()
-        .flat_map(|reservation| list(&reservation["instancesSet"]));
+        .flat_map(|reservation| as_list(&reservation["instancesSet"]));
     let resources = ClusterResources {
         region: ecs.region(),
         cluster,
@@ -131,13 +134,13 @@ async fn cluster_targets(
         .collect())
 }
 
-fn distinct(resources: &[Value], id: fn(&Value) -> Option<&str>) -> Vec<String> {
+fn distinct_ids(resources: &[Value], id: fn(&Value) -> Option<&str>) -> Vec<String> {
     let ids: BTreeSet<&str> = resources.iter().filter_map(id).collect();
     ids.into_iter().map(str::to_owned).collect()
 }
 
 /// Describes resources with their tags. `field` has the IDs in a request and the results in a response.
-async fn describe(
+async fn describe_resources(
     ecs: &AwsSession,
     (action, field): (&'static str, &str),
     scope: &Value,
@@ -177,7 +180,7 @@ async fn find_in_ec2(
         }
         // Without `MaxResults`, EC2 returns a single page.
         let page = ec2.query(action, &parameters).await?;
-        found.extend_from_slice(list(&page[field]));
+        found.extend_from_slice(as_list(&page[field]));
     }
     Ok(found)
 }
@@ -187,14 +190,14 @@ fn service_name(task: &Value) -> Option<&str> {
 }
 
 /// The task's own network interface, which it has in the `awsvpc` network mode.
-fn attachment(task: &Value) -> Option<&Value> {
-    list(&task["attachments"])
+fn network_attachment(task: &Value) -> Option<&Value> {
+    as_list(&task["attachments"])
         .iter()
         .find(|attachment| attachment["type"] == "ElasticNetworkInterface")
 }
 
-fn detail<'a>(attachment: &'a Value, name: &str) -> &'a Value {
-    let found = list(&attachment["details"])
+fn attachment_detail<'a>(attachment: &'a Value, name: &str) -> &'a Value {
+    let found = as_list(&attachment["details"])
         .iter()
         .find(|detail| detail["name"] == name);
     found.map_or(&Value::Null, |detail| &detail["value"])
@@ -208,15 +211,15 @@ impl ClusterResources<'_> {
             .container_instances
             .get(task["containerInstanceArn"].as_str());
         let instance = self.instances.get(host["ec2InstanceId"].as_str());
-        let (mode, address, subnet, public_ip) = match attachment(task) {
+        let (mode, address, subnet, public_ip) = match network_attachment(task) {
             Some(attachment) => {
                 let interface = self
                     .interfaces
-                    .get(detail(attachment, "networkInterfaceId").as_str());
+                    .get(attachment_detail(attachment, "networkInterfaceId").as_str());
                 (
                     "awsvpc",
-                    detail(attachment, "privateIPv4Address"),
-                    detail(attachment, "subnetId"),
+                    attachment_detail(attachment, "privateIPv4Address"),
+                    attachment_detail(attachment, "subnetId"),
                     &interface["association"]["publicIp"],
                 )
             }
@@ -227,6 +230,7 @@ impl ClusterResources<'_> {
                 &instance["ipAddress"],
             ),
         };
+
         let mut labels = PrefixedLabels::new("__meta_ecs_");
         labels.set_text("network_mode", mode);
         labels.set_text("region", self.region);
@@ -257,11 +261,12 @@ impl ClusterResources<'_> {
         ] {
             labels.set_some(name, value);
         }
+
         set_tags(&mut labels, "tag_cluster_", &self.cluster["tags"]);
         set_tags(&mut labels, "tag_ec2_", &instance["tagSet"]);
         set_tags(&mut labels, "tag_service_", &service["tags"]);
         set_tags(&mut labels, "tag_task_", &task["tags"]);
-        let address = text(address);
+        let address = to_text(address);
         (!address.is_empty()).then(|| labels.at(&address, port))
     }
 }

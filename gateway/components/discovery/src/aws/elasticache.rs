@@ -9,7 +9,7 @@ use super::{
     AwsService, AwsSession,
     labels::{set_fields, set_tags},
 };
-use crate::json::{PrefixedLabels, list, text};
+use crate::json::{PrefixedLabels, as_list, to_text};
 
 pub(super) const SERVICE: AwsService = AwsService {
     name: "ElastiCache",
@@ -17,7 +17,7 @@ pub(super) const SERVICE: AwsService = AwsService {
     version: "2015-02-02",
 };
 
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     api: &AwsSession,
     clusters: &[String],
 ) -> Result<Vec<Target>, ComponentError> {
@@ -30,6 +30,7 @@ pub(super) async fn targets(
             "Marker",
         )
         .await?;
+
     let only_nodes = !clusters.is_empty()
         && clusters
             .iter()
@@ -45,13 +46,16 @@ pub(super) async fn targets(
             .await?,
         );
     }
-    caches.retain(|cache| clusters.is_empty() || clusters.iter().any(|name| selects(name, cache)));
+
+    caches.retain(|cache| {
+        clusters.is_empty() || clusters.iter().any(|name| selects_cache(name, cache))
+    });
     let found = try_join_all(caches.iter().map(|cache| cache_targets(api, cache)));
     Ok(found.await?.concat())
 }
 
 /// Whether a name or ARN is that of the cache or its replication group.
-fn selects(name: &str, cache: &Value) -> bool {
+fn selects_cache(name: &str, cache: &Value) -> bool {
     let id = name.rsplit(':').next().unwrap_or(name);
     [
         "CacheClusterId",
@@ -70,7 +74,7 @@ fn is_in_transition(error: &ComponentError) -> bool {
 }
 
 async fn cache_targets(api: &AwsSession, cache: &Value) -> Result<Vec<Target>, ComponentError> {
-    let arn = text(&cache["ARN"]);
+    let arn = to_text(&cache["ARN"]);
     let parameters = [("ResourceName".to_owned(), arn.as_str())];
     let tags = match api.query("ListTagsForResource", &parameters).await {
         Err(error) if is_in_transition(&error) => {
@@ -79,16 +83,18 @@ async fn cache_targets(api: &AwsSession, cache: &Value) -> Result<Vec<Target>, C
         }
         result => result?,
     };
+
     let mut labels = PrefixedLabels::new("__meta_elasticache_");
     if cache.get("ServerlessCacheName").is_some() {
         labels.set_text("deployment_option", "serverless");
         set_tags(&mut labels, "serverless_cache_tag_", &tags["TagList"]);
-        return Ok(Vec::from_iter(target(
+        return Ok(Vec::from_iter(endpoint_target(
             labels,
             include_str!("labels/elasticache_serverless.txt"),
             cache,
         )));
     }
+
     labels.set_text("deployment_option", "node");
     set_tags(&mut labels, "cache_cluster_tag_", &tags["TagList"]);
     set_fields(
@@ -97,13 +103,13 @@ async fn cache_targets(api: &AwsSession, cache: &Value) -> Result<Vec<Target>, C
         cache,
     );
     let table = include_str!("labels/elasticache_node.txt");
-    Ok(list(&cache["CacheNodes"])
+    Ok(as_list(&cache["CacheNodes"])
         .iter()
-        .filter_map(|node| target(labels.clone(), table, node))
+        .filter_map(|node| endpoint_target(labels.clone(), table, node))
         .collect())
 }
 
-fn target(mut labels: PrefixedLabels, table: &str, resource: &Value) -> Option<Target> {
+fn endpoint_target(mut labels: PrefixedLabels, table: &str, resource: &Value) -> Option<Target> {
     set_fields(&mut labels, table, resource);
     let endpoint = &resource["Endpoint"];
     Some(labels.at(endpoint["Address"].as_str()?, endpoint["Port"].as_str()?))

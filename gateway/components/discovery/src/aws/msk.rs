@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use serde_json::Value;
 
 use super::{Arguments, AwsService, AwsSession};
-use crate::json::{PrefixedLabels, list, text};
+use crate::json::{PrefixedLabels, as_list, to_text};
 
 pub(super) const SERVICE: AwsService = AwsService {
     name: "MSK",
@@ -14,7 +14,7 @@ pub(super) const SERVICE: AwsService = AwsService {
     version: "",
 };
 
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     msk: &AwsSession,
     arguments: &Arguments,
 ) -> Result<Vec<Target>, ComponentError> {
@@ -22,7 +22,12 @@ pub(super) async fn targets(
         msk.get_all("ListClustersV2", "/api/v2/clusters", "clusterInfoList")
             .await?
     } else {
-        let described = try_join_all(arguments.clusters.iter().map(|arn| describe(msk, arn)));
+        let described = try_join_all(
+            arguments
+                .clusters
+                .iter()
+                .map(|arn| describe_cluster(msk, arn)),
+        );
         described.await?
     };
     // Serverless clusters have no nodes.
@@ -30,34 +35,34 @@ pub(super) async fn targets(
     let found = try_join_all(
         clusters
             .iter()
-            .map(|cluster| nodes(msk, cluster, arguments.account.port)),
+            .map(|cluster| node_targets(msk, cluster, arguments.account.port)),
     );
     Ok(found.await?.concat())
 }
 
-async fn describe(msk: &AwsSession, arn: &str) -> Result<Value, ComponentError> {
+async fn describe_cluster(msk: &AwsSession, arn: &str) -> Result<Value, ComponentError> {
     let path = format!("/api/v2/clusters/{}", escape(arn));
     Ok(msk.get("DescribeClusterV2", &path, &[]).await?["clusterInfo"].clone())
 }
 
-async fn nodes(
+async fn node_targets(
     msk: &AwsSession,
     cluster: &Value,
     port: u16,
 ) -> Result<Vec<Target>, ComponentError> {
-    let arn = text(&cluster["clusterArn"]);
+    let arn = to_text(&cluster["clusterArn"]);
     let path = format!("/v1/clusters/{}/nodes", escape(&arn));
     let mut targets = Vec::new();
     for node in msk.get_all("ListNodes", &path, "nodeInfoList").await? {
         for kind in ["broker", "controller"] {
-            for (index, host) in list(&node[format!("{kind}NodeInfo")]["endpoints"])
+            for (index, host) in as_list(&node[format!("{kind}NodeInfo")]["endpoints"])
                 .iter()
                 .enumerate()
             {
                 let mut labels = node_labels(cluster, &node);
                 labels.set_text("node_type", kind.to_uppercase());
                 labels.set_text(&format!("{kind}_endpoint_index"), index.to_string());
-                targets.push(labels.at(&text(host), port));
+                targets.push(labels.at(&to_text(host), port));
             }
         }
     }
@@ -68,6 +73,7 @@ fn node_labels(cluster: &Value, node: &Value) -> PrefixedLabels {
     let software = &cluster["provisioned"]["currentBrokerSoftwareInfo"];
     let exporters = &cluster["provisioned"]["openMonitoring"]["prometheus"];
     let broker = &node["brokerNodeInfo"];
+
     let mut labels = PrefixedLabels::new("__meta_msk_");
     for (name, value) in [
         ("broker_client_subnet", &broker["clientSubnet"]),
@@ -94,6 +100,7 @@ fn node_labels(cluster: &Value, node: &Value) -> PrefixedLabels {
     ] {
         labels.set_some(name, value);
     }
+
     labels.set_each("cluster_tag_", &cluster["tags"]);
     if let Some(id) = broker["brokerId"].as_f64() {
         labels.set_text("broker_id", format!("{id:.0}"));

@@ -8,7 +8,7 @@ use super::{
     Arguments, AwsService, AwsSession,
     labels::{set_fields, set_tags},
 };
-use crate::json::{PrefixedLabels, list, text};
+use crate::json::{PrefixedLabels, as_list, to_text};
 
 pub(super) const SERVICE: AwsService = AwsService {
     name: "RDS",
@@ -16,7 +16,7 @@ pub(super) const SERVICE: AwsService = AwsService {
     version: "2014-10-31",
 };
 
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     rds: &AwsSession,
     arguments: &Arguments,
 ) -> Result<Vec<Target>, ComponentError> {
@@ -36,17 +36,17 @@ pub(super) async fn targets(
     let found = try_join_all(
         clusters
             .iter()
-            .map(|cluster| instances(rds, cluster, arguments)),
+            .map(|cluster| cluster_targets(rds, cluster, arguments)),
     );
     Ok(found.await?.concat())
 }
 
-async fn instances(
+async fn cluster_targets(
     rds: &AwsSession,
     cluster: &Value,
     arguments: &Arguments,
 ) -> Result<Vec<Target>, ComponentError> {
-    let id = text(&cluster["DBClusterIdentifier"]);
+    let id = to_text(&cluster["DBClusterIdentifier"]);
     let mut parameters = vec![
         ("Filters.Filter.1.Name".to_owned(), "db-cluster-id"),
         ("Filters.Filter.1.Values.Value.1".to_owned(), id.as_str()),
@@ -66,12 +66,12 @@ async fn instances(
         .await?;
     Ok(instances
         .iter()
-        .filter_map(|instance| target(cluster, instance, arguments.account.port))
+        .filter_map(|instance| instance_target(cluster, instance, arguments.account.port))
         .collect())
 }
 
 /// Returns `None` for an instance that is being created, which has no address yet.
-fn target(cluster: &Value, instance: &Value, port: u16) -> Option<Target> {
+fn instance_target(cluster: &Value, instance: &Value, port: u16) -> Option<Target> {
     let host = instance["Endpoint"]["Address"].as_str()?;
     let mut labels = PrefixedLabels::new("__meta_rds_");
     set_fields(&mut labels, include_str!("labels/rds_cluster.txt"), cluster);
@@ -82,7 +82,7 @@ fn target(cluster: &Value, instance: &Value, port: u16) -> Option<Target> {
     );
     set_tags(&mut labels, "cluster_tag_", &cluster["TagList"]);
     set_tags(&mut labels, "instance_tag_", &instance["TagList"]);
-    for member in list(&cluster["DBClusterMembers"]) {
+    for member in as_list(&cluster["DBClusterMembers"]) {
         if member["DBInstanceIdentifier"] == instance["DBInstanceIdentifier"] {
             labels.set_some("instance_is_cluster_writer", &member["IsClusterWriter"]);
         }

@@ -13,7 +13,7 @@ use support::response_memory;
 use tokio::sync::Semaphore;
 
 use crate::{
-    json::{below, read, text},
+    json::{join_url, parse_response, to_text},
     xml,
 };
 
@@ -77,7 +77,7 @@ impl Listing {
         if self.items.len() > TARGETS_MAX {
             return Err(ListingError::TooLong(action));
         }
-        let token = text(&page[token]);
+        let token = to_text(&page[token]);
         if !token.is_empty() && token == self.token {
             return Err(ListingError::RepeatedToken(action));
         }
@@ -144,7 +144,7 @@ impl AwsSession {
         parameters: &[(&str, &str)],
     ) -> Result<Value, ComponentError> {
         let _permit = self.in_flight.acquire().await?;
-        let url = below(&self.endpoint.url, path, parameters)?;
+        let url = join_url(&self.endpoint.url, path, parameters)?;
         let response = self.endpoint.get(&url).await?;
         self.read_json(action, &response)
     }
@@ -182,13 +182,16 @@ impl AwsSession {
             .extend_pairs(parameters)
             .finish();
         let response = self.endpoint.post_form(form).await?;
-        let (service, status) = (self.service.name, response.status());
-        let body = xml::read(&String::from_utf8_lossy(response.body()), LISTS);
+
+        let service = self.service.name;
+        let status = response.status();
+        let body = xml::parse_document(&String::from_utf8_lossy(response.body()), LISTS);
         // EC2 wraps errors in another element, and the other services wrap results.
         if !status.is_success() {
             let body = body.unwrap_or_default();
             let error = &body.get("Errors").unwrap_or(&body)["Error"];
-            let (code, message) = (text(&error["Code"]), text(&error["Message"]));
+            let code = to_text(&error["Code"]);
+            let message = to_text(&error["Message"]);
             return Err(AwsStatusError {
                 service,
                 action,
@@ -198,6 +201,7 @@ impl AwsSession {
             }
             .into());
         }
+
         let mut body = body.with_context(|| format!("invalid {service} response to {action}"))?;
         let result = body.get_mut(format!("{action}Result")).map(Value::take);
         if result.is_none() && service != crate::ec2::EC2.name {
@@ -235,6 +239,6 @@ impl AwsSession {
         if !response.status().is_success() {
             return Err(AwsStatusError::from_json(self.service.name, action, response).into());
         }
-        read(&self.endpoint.url, response)
+        parse_response(&self.endpoint.url, response)
     }
 }

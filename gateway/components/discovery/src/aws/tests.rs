@@ -4,34 +4,34 @@ use support::testing::{decode, mock_server};
 use super::*;
 
 /// Arguments for a server that sends these responses in order.
-async fn arguments(role: &str, extra: &str, responses: Vec<(u16, String)>) -> Arguments {
+async fn mock_arguments(role: &str, extra: &str, responses: Vec<(u16, String)>) -> Arguments {
     let address = mock_server(responses).await;
     let account = "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"";
     let concurrency = u8::from(!matches!(role, "ec2" | "lightsail"));
     decode(&format!("role = {role:?}\nendpoint = \"http://{address}\"\nrequest_concurrency = {concurrency}\n{account}\n{extra}")).unwrap()
 }
 
-async fn discover(
+async fn discover_targets(
     role: &str,
     extra: &str,
     responses: Vec<(u16, String)>,
 ) -> Result<Vec<Target>, ComponentError> {
-    AwsDiscovery::new(arguments(role, extra, responses).await)?
+    AwsDiscovery::new(mock_arguments(role, extra, responses).await)?
         .targets()
         .await
 }
 
-fn ok(body: impl ToString) -> (u16, String) {
+fn ok_response(body: impl ToString) -> (u16, String) {
     (200, body.to_string())
 }
 
-fn result(action: &str, body: &str) -> (u16, String) {
-    ok(format!(
+fn result_response(action: &str, body: &str) -> (u16, String) {
+    ok_response(format!(
         "<Response><{action}Result>{body}</{action}Result></Response>"
     ))
 }
 
-fn error(code: &str) -> (u16, String) {
+fn error_response(code: &str) -> (u16, String) {
     (
         400,
         format!("<ErrorResponse><Error><Code>{code}</Code></Error></ErrorResponse>"),
@@ -59,27 +59,32 @@ fn assert_targets(targets: &[Target], role: &str, expected: &[&str]) {
 async fn ecs_task_has_the_address_of_its_interface_or_host() {
     let details = json!([{"name": "privateIPv4Address", "value": "10.0.0.1"}, {"name": "networkInterfaceId", "value": "eni"}]);
     let responses = vec![
-        ok(json!({"clusterArns": [], "nextToken": "2"})),
-        ok(json!({"clusterArns": ["c"]})),
-        ok(json!({"clusters": [{"clusterArn": "c", "clusterName": "shop"}]})),
-        ok(json!({"taskArns": ["1", "2", "3"]})),
-        ok(json!({"tasks": [
+        ok_response(json!({"clusterArns": [], "nextToken": "2"})),
+        ok_response(json!({"clusterArns": ["c"]})),
+        ok_response(json!({"clusters": [{"clusterArn": "c", "clusterName": "shop"}]})),
+        ok_response(json!({"taskArns": ["1", "2", "3"]})),
+        ok_response(json!({"tasks": [
             {"group": "service:web", "attachments": [{"type": "ElasticNetworkInterface", "details": details}]},
             {"containerInstanceArn": "host"},
             {"lastStatus": "PROVISIONING"},
         ]})),
-        ok(json!({"services": [{"serviceName": "web", "tags": [{"key": "a-b", "value": "c"}]}]})),
-        ok(json!({"containerInstances": [{"containerInstanceArn": "host", "ec2InstanceId": "i"}]})),
-        ok(
+        ok_response(
+            json!({"services": [{"serviceName": "web", "tags": [{"key": "a-b", "value": "c"}]}]}),
+        ),
+        ok_response(
+            json!({"containerInstances": [{"containerInstanceArn": "host", "ec2InstanceId": "i"}]}),
+        ),
+        ok_response(
             "<R><reservationSet><item><instancesSet><item><instanceId>i</instanceId>\
             <privateIpAddress>10.0.0.2</privateIpAddress></item></instancesSet></item></reservationSet></R>",
         ),
-        ok(
+        ok_response(
             "<R><networkInterfaceSet><item><networkInterfaceId>eni</networkInterfaceId>\
             <association><publicIp>192.0.2.1</publicIp></association></item></networkInterfaceSet></R>",
         ),
     ];
-    let arguments = arguments("ecs", "", responses).await;
+
+    let arguments = mock_arguments("ecs", "", responses).await;
     let session = arguments
         .client(ecs::SERVICE, 1)
         .unwrap()
@@ -92,7 +97,8 @@ async fn ecs_task_has_the_address_of_its_interface_or_host() {
         .session()
         .await
         .unwrap();
-    let targets = ecs::targets(&session, &ec2, &arguments).await.unwrap();
+
+    let targets = ecs::list_targets(&session, &ec2, &arguments).await.unwrap();
     assert_targets(
         &targets,
         "ecs",
@@ -117,17 +123,20 @@ async fn elasticache_selects_replication_groups_and_serverless_caches() {
          <SubnetIds><SubnetId>a</SubnetId><SubnetId>b</SubnetId></SubnetIds></member></ServerlessCaches>"
     );
     let responses = vec![
-        result("DescribeCacheClusters", &nodes),
-        result("DescribeServerlessCaches", &serverless),
-        result(
+        result_response("DescribeCacheClusters", &nodes),
+        result_response("DescribeServerlessCaches", &serverless),
+        result_response(
             "ListTagsForResource",
             "<TagList><Tag><Key>a</Key><Value>b</Value></Tag></TagList>",
         ),
-        error("InvalidServerlessCacheStateFault"),
+        error_response("InvalidServerlessCacheStateFault"),
     ];
+
     let clusters = r#"clusters = ["arn:aws:elasticache:r:1:replicationgroup:group", "carts"]"#;
     assert_targets(
-        &discover("elasticache", clusters, responses).await.unwrap(),
+        &discover_targets("elasticache", clusters, responses)
+            .await
+            .unwrap(),
         "elasticache",
         &[
             "cache:6379 deployment_option=node cache_cluster_tag_a=b",
@@ -139,16 +148,18 @@ async fn elasticache_selects_replication_groups_and_serverless_caches() {
 #[tokio::test]
 async fn msk_lists_brokers_and_controllers_of_provisioned_clusters() {
     let responses = vec![
-        ok(
+        ok_response(
             json!({"clusterInfoList": [{"clusterType": "SERVERLESS"}, {"clusterType": "PROVISIONED", "tags": {"a": "b"}}]}),
         ),
-        ok(
+        ok_response(
             json!({"nodeInfoList": [{"brokerNodeInfo": {"brokerId": 1.0, "endpoints": ["b"]}}], "nextToken": "2"}),
         ),
-        ok(json!({"nodeInfoList": [{"controllerNodeInfo": {"endpoints": ["c"]}}]})),
+        ok_response(json!({"nodeInfoList": [{"controllerNodeInfo": {"endpoints": ["c"]}}]})),
     ];
     assert_targets(
-        &discover("msk", "port = 11001", responses).await.unwrap(),
+        &discover_targets("msk", "port = 11001", responses)
+            .await
+            .unwrap(),
         "msk",
         &[
             "b:11001 node_type=BROKER broker_id=1 cluster_tag_a=b",
@@ -163,11 +174,11 @@ async fn rds_omits_instances_without_an_address() {
     let instances = "<DBInstances><DBInstance><Engine>aurora</Engine></DBInstance>\
         <DBInstance><Endpoint><Address>db</Address><Port>5432</Port></Endpoint></DBInstance></DBInstances>";
     let responses = vec![
-        result("DescribeDBClusters", clusters),
-        result("DescribeDBInstances", instances),
+        result_response("DescribeDBClusters", clusters),
+        result_response("DescribeDBInstances", instances),
     ];
     assert_targets(
-        &discover("rds", "", responses).await.unwrap(),
+        &discover_targets("rds", "", responses).await.unwrap(),
         "rds",
         &["db:80 cluster_engine=aurora instance_endpoint_port=5432"],
     );
@@ -177,16 +188,16 @@ async fn rds_omits_instances_without_an_address() {
 async fn errors_name_their_cause() {
     for (responses, cause) in [
         (
-            vec![error("AccessDenied")],
+            vec![error_response("AccessDenied")],
             "for DescribeDBClusters: AccessDenied",
         ),
-        (vec![ok("<a>")], "invalid RDS response"),
+        (vec![ok_response("<a>")], "invalid RDS response"),
         (
-            vec![result("DescribeDBClusters", "<Marker>1</Marker>"); 2],
+            vec![result_response("DescribeDBClusters", "<Marker>1</Marker>"); 2],
             "same page token",
         ),
     ] {
-        let error = discover("rds", "", responses)
+        let error = discover_targets("rds", "", responses)
             .await
             .unwrap_err()
             .to_string();
@@ -210,7 +221,9 @@ async fn unrelated_pages_and_endless_listings_are_errors() {
         ),
         ("lightsail", r#"{"nextPageToken": "1"}"#, "same page token"),
     ] {
-        let error = discover(role, "", vec![ok(page); 3]).await.unwrap_err();
+        let error = discover_targets(role, "", vec![ok_response(page); 3])
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(cause), "{role}: {error}");
     }
 }

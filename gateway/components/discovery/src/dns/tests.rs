@@ -21,29 +21,29 @@ use super::*;
 type Zone = Arc<Mutex<BTreeMap<String, Result<Vec<RData>, ResponseCode>>>>;
 
 /// Starts a DNS server that stops with the test's runtime.
-async fn serve(zone: Zone) -> SocketAddr {
+async fn serve_zone(zone: Zone) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     tokio::spawn(async move {
         let mut buffer = [0; 512];
         loop {
             let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
-            let asked = Message::from_vec(&buffer[..length]).unwrap();
-            let query = asked.queries[0].clone();
-            let mut answer = Message::response(asked.metadata.id, OpCode::Query);
-            answer.add_query(query.clone());
+            let request = Message::from_vec(&buffer[..length]).unwrap();
+            let query = request.queries[0].clone();
+            let mut response = Message::response(request.metadata.id, OpCode::Query);
+            response.add_query(query.clone());
             match zone.lock().get(&query.name().to_string()) {
                 Some(Ok(records)) => {
                     for data in records {
                         let name = query.name().clone();
-                        answer.add_answer(Record::from_rdata(name, 1, data.clone()));
+                        response.add_answer(Record::from_rdata(name, 1, data.clone()));
                     }
                 }
-                Some(Err(code)) => answer.metadata.response_code = *code,
-                None => answer.metadata.response_code = ResponseCode::NXDomain,
+                Some(Err(code)) => response.metadata.response_code = *code,
+                None => response.metadata.response_code = ResponseCode::NXDomain,
             }
             socket
-                .send_to(&answer.to_vec().unwrap(), client)
+                .send_to(&response.to_vec().unwrap(), client)
                 .await
                 .unwrap();
         }
@@ -68,12 +68,13 @@ fn resolver_of(server: SocketAddr) -> DnsResolver {
 async fn failed_lookup_keeps_previous_targets() {
     let address = |last| RData::A(A(Ipv4Addr::new(10, 0, 0, last)));
     let zone: Zone = Arc::default();
-    let set = |name: &str, answer| {
-        zone.lock().insert(name.to_owned(), answer);
+    let set = |name: &str, result| {
+        zone.lock().insert(name.to_owned(), result);
     };
     set("a.test.", Ok(vec![address(1), address(2)]));
     set("b.test.", Ok(vec![address(3)]));
-    let resolver = resolver_of(serve(zone.clone()).await);
+    let resolver = resolver_of(serve_zone(zone.clone()).await);
+
     let arguments = Arguments {
         names: ["a.test.", "b.test.", "gone.test."]
             .map(str::to_owned)
@@ -85,18 +86,20 @@ async fn failed_lookup_keeps_previous_targets() {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("discovery.dns.x", services);
     let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
-    let meters = &component.search.meters;
-    let found = || -> Vec<String> {
+    let metrics = &component.search.metrics;
+    let addresses = || -> Vec<String> {
         let targets = component.finder.exports().targets;
-        let place = |target: &Target| target.get("__address__").unwrap_or_default().to_owned();
-        targets.iter().map(place).collect()
+        let address_of = |target: &Target| target.get("__address__").unwrap_or_default().to_owned();
+        targets.iter().map(address_of).collect()
     };
+
     component
         .search
         .refresh_with(&resolver, &component.finder)
         .await;
-    assert_eq!(found(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
-    assert_eq!(meters.failures.get(), 0);
+    assert_eq!(addresses(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
+    assert_eq!(metrics.failures.get(), 0);
+
     // One name fails, the other changes.
     set("a.test.", Err(ResponseCode::ServFail));
     set("b.test.", Ok(vec![address(4)]));
@@ -104,43 +107,45 @@ async fn failed_lookup_keeps_previous_targets() {
         .search
         .refresh_with(&resolver, &component.finder)
         .await;
-    assert_eq!(found(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.4:80"]);
-    assert_eq!((meters.failures.get(), meters.lookups.get()), (1, 6));
+    assert_eq!(addresses(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.4:80"]);
+    assert_eq!((metrics.failures.get(), metrics.lookups.get()), (1, 6));
+
     // A name that no longer exists has no targets.
     zone.lock().remove("a.test.");
     component
         .search
         .refresh_with(&resolver, &component.finder)
         .await;
-    assert_eq!(found(), ["10.0.0.4:80"]);
+    assert_eq!(addresses(), ["10.0.0.4:80"]);
 }
 
 #[tokio::test]
 async fn search_list_failure_is_not_treated_as_nxdomain() {
     let zone: Zone = Arc::default();
-    let resolver = resolver_of(serve(zone.clone()).await);
+    let resolver = resolver_of(serve_zone(zone.clone()).await);
     let address = |last| RData::A(A(Ipv4Addr::new(10, 0, 0, last)));
-    let (there, trouble) = (|last| Ok(vec![address(last)]), Err(ResponseCode::ServFail));
+    let resolved = |last| Ok(vec![address(last)]);
+    let failure = Err(ResponseCode::ServFail);
     // The responses for `web.test.` and `web.`, and the expected result for `web`.
     for (completed, whole, expected) in [
-        (Some(there(1)), Some(there(2)), Some(vec![address(1)])),
-        (None, Some(there(2)), Some(vec![address(2)])),
+        (Some(resolved(1)), Some(resolved(2)), Some(vec![address(1)])),
+        (None, Some(resolved(2)), Some(vec![address(2)])),
         (
-            Some(trouble.clone()),
-            Some(there(2)),
+            Some(failure.clone()),
+            Some(resolved(2)),
             Some(vec![address(2)]),
         ),
-        (Some(trouble.clone()), None, None),
-        (None, Some(trouble), None),
-        (Some(Ok(Vec::new())), Some(there(2)), Some(Vec::new())),
+        (Some(failure.clone()), None, None),
+        (None, Some(failure), None),
+        (Some(Ok(Vec::new())), Some(resolved(2)), Some(Vec::new())),
         (None, None, Some(Vec::new())),
     ] {
         {
             let mut zone = zone.lock();
             zone.clear();
-            let answers = [("web.test.", completed), ("web.", whole)];
-            let answers = answers.into_iter();
-            zone.extend(answers.filter_map(|(name, answer)| Some((name.to_owned(), answer?))));
+            let entries = [("web.test.", completed), ("web.", whole)];
+            let entries = entries.into_iter();
+            zone.extend(entries.filter_map(|(name, result)| Some((name.to_owned(), result?))));
         }
         let found = resolver.records("web", RecordType::A).await;
         assert_eq!(found.ok(), expected, "{:?}", zone.lock());
@@ -163,6 +168,7 @@ fn each_record_type_has_its_labels() {
         ("__meta_dns_srv_record_target", "host.example.com."),
         ("__meta_dns_srv_record_port", "9100"),
     ]);
+
     let table = [
         (
             RData::A(A(Ipv4Addr::new(10, 0, 0, 1))),
@@ -183,7 +189,8 @@ fn each_record_type_has_its_labels() {
         ),
         (RData::CNAME(CNAME(name())), None),
     ];
+
     for (data, expected) in table {
-        assert_eq!(target("n", &data, 80), expected, "{data:?}");
+        assert_eq!(record_target("n", &data, 80), expected, "{data:?}");
     }
 }

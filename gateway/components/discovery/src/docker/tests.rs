@@ -6,7 +6,7 @@ use support::testing::warnings;
 
 use super::*;
 
-fn arguments(match_first_network: bool) -> Arguments {
+fn docker_arguments(match_first_network: bool) -> Arguments {
     let text = format!("host = \"unix:///d.sock\"\nmatch_first_network = {match_first_network}\n");
     let source = syntax::SourceFile::new("t", format!("d {{\n{text}}}\n"));
     let (file, _) = syntax::parse(&source);
@@ -17,7 +17,7 @@ fn arguments(match_first_network: bool) -> Arguments {
     syntax::decode(block, &evaluator).0.unwrap()
 }
 
-fn networks() -> Value {
+fn sample_networks() -> Value {
     json!([
         {
             "Id": "n1", "Name": "front", "Scope": "local", "Internal": false, "Ingress": false,
@@ -28,10 +28,14 @@ fn networks() -> Value {
 }
 
 /// Returns each target's labels without the `__meta_docker_` prefix.
-fn found(containers: Value, match_first_network: bool) -> Vec<Value> {
+fn discover_targets(containers: Value, match_first_network: bool) -> Vec<Value> {
     let containers: Vec<_> = serde_json::from_value(containers).unwrap();
-    let networks: Vec<_> = serde_json::from_value(networks()).unwrap();
-    let mut targets = labels::targets(&arguments(match_first_network), &containers, &networks);
+    let networks: Vec<_> = serde_json::from_value(sample_networks()).unwrap();
+    let mut targets = labels::container_targets(
+        &docker_arguments(match_first_network),
+        &containers,
+        &networks,
+    );
     targets.sort();
     let shown = |target: &Target| {
         let pairs = target.iter().map(|(name, value)| {
@@ -59,7 +63,8 @@ fn each_tcp_port_in_the_first_network_is_a_target() {
             "back": { "NetworkID": "n2", "IPAddress": "10.0.2.2" },
         } },
     }]);
-    let of = |more: Value| {
+
+    let labels_with = |more: Value| {
         let mut labels = json!({
             "container_id": "c1", "container_name": "/web", "container_network_mode": "back",
             "container_label_a_b": "c", "network_id": "n2", "network_name": "back",
@@ -70,15 +75,17 @@ fn each_tcp_port_in_the_first_network_is_a_target() {
         labels.as_object_mut().unwrap().extend(more);
         labels
     };
+
     let expected = [
-        of(json!({
+        labels_with(json!({
             "__address__": "10.0.2.2:443", "port_private": "443", "port_public": "8443",
             "port_public_ip": "0.0.0.0",
         })),
-        of(json!({ "__address__": "10.0.2.2:80", "port_private": "80" })),
+        labels_with(json!({ "__address__": "10.0.2.2:80", "port_private": "80" })),
     ];
-    assert_eq!(found(containers.clone(), true), expected);
-    let all = found(containers, false);
+    assert_eq!(discover_targets(containers.clone(), true), expected);
+
+    let all = discover_targets(containers, false);
     assert_eq!(all.len(), 4);
     assert_eq!(all[0]["__address__"], "10.0.1.2:443");
     assert_eq!(all[0]["network_label_com_example_tier"], "1");
@@ -110,8 +117,9 @@ fn containers_without_ports_or_own_network_get_an_address() {
             "NetworkSettings": { "Networks": {} },
         },
     ]);
-    let found = found(containers, true);
-    let places: Vec<_> = found
+
+    let targets = discover_targets(containers, true);
+    let addresses: Vec<_> = targets
         .iter()
         .map(|target| {
             (
@@ -125,9 +133,9 @@ fn containers_without_ports_or_own_network_get_an_address() {
         (Some("quiet"), Some("10.0.1.3:80")),
         (Some("host"), Some("localhost")),
     ];
-    assert_eq!(places, expected);
-    assert_eq!(found[0]["network_name"], "front");
-    assert_eq!(found[2]["network_ip"], "");
+    assert_eq!(addresses, expected);
+    assert_eq!(targets[0]["network_name"], "front");
+    assert_eq!(targets[2]["network_ip"], "");
 }
 
 #[test]
@@ -145,6 +153,7 @@ fn host_needs_a_supported_scheme() {
         DockerHost::parse("https://h"),
         Ok(DockerHost::Http(_))
     ));
+
     for (text, expected) in [
         ("", "requires a scheme"),
         ("/var/run/docker.sock", "requires a scheme"),
@@ -165,8 +174,9 @@ fn host_needs_a_supported_scheme() {
 
 #[test]
 fn http_client_arguments_warn_with_a_socket() {
-    let said = |host: &str| warnings::<Arguments>(&format!("host = {host:?}\nenable_http2 = true"));
-    assert_eq!(said("http://localhost:2375"), [""; 0]);
+    let warnings_for =
+        |host: &str| warnings::<Arguments>(&format!("host = {host:?}\nenable_http2 = true"));
+    assert_eq!(warnings_for("http://localhost:2375"), [""; 0]);
     let why = "enable_http2 has no effect unless host starts with http:// or https://";
-    assert_eq!(said("unix:///var/run/docker.sock"), [why]);
+    assert_eq!(warnings_for("unix:///var/run/docker.sock"), [why]);
 }

@@ -64,20 +64,22 @@ struct RoleWatches {
 impl RoleWatches {
     /// Waits for the initial lists and returns a snapshot.
     async fn world(&self) -> ClusterObjects {
-        async fn of<K: Cacheable>(seen: &Option<WatchedObjects<K>>) -> Option<Objects<K>> {
-            match seen {
-                Some(seen) => Some(seen.objects().await),
+        async fn snapshot_objects<K: Cacheable>(
+            watched: &Option<WatchedObjects<K>>,
+        ) -> Option<Objects<K>> {
+            match watched {
+                Some(watched) => Some(watched.objects().await),
                 None => None,
             }
         }
         ClusterObjects {
-            nodes: of(&self.nodes).await,
-            namespaces: of(&self.namespaces).await,
-            pods: of(&self.pods).await.unwrap_or_default(),
-            services: of(&self.services).await.unwrap_or_default(),
-            endpoints: of(&self.endpoints).await.unwrap_or_default(),
-            slices: of(&self.slices).await.unwrap_or_default(),
-            ingresses: of(&self.ingresses).await.unwrap_or_default(),
+            nodes: snapshot_objects(&self.nodes).await,
+            namespaces: snapshot_objects(&self.namespaces).await,
+            pods: snapshot_objects(&self.pods).await.unwrap_or_default(),
+            services: snapshot_objects(&self.services).await.unwrap_or_default(),
+            endpoints: snapshot_objects(&self.endpoints).await.unwrap_or_default(),
+            slices: snapshot_objects(&self.slices).await.unwrap_or_default(),
+            ingresses: snapshot_objects(&self.ingresses).await.unwrap_or_default(),
         }
     }
 }
@@ -95,15 +97,15 @@ impl KubernetesDiscovery {
     }
 
     /// Reports all targets after every change. Returns only on a fatal error.
-    pub async fn follow(&self, event_sink: &impl TargetSink, meters: WatchMetrics<'_>) -> String {
-        let board = Arc::new(WatchStatus::new(meters.failures));
+    pub async fn follow(&self, event_sink: &impl TargetSink, metrics: WatchMetrics<'_>) -> String {
+        let status = Arc::new(WatchStatus::new(metrics.failures));
         let mut tasks = JoinSet::new();
-        let cluster = match self.watch(&board, &mut tasks, meters.events).await {
+        let cluster = match self.watch(&status, &mut tasks, metrics.events).await {
             Ok(cluster) => cluster,
             Err(error) => return error.to_string(),
         };
         tokio::select! {
-            never = self.publish(&cluster, &board, event_sink) => match never {},
+            never = self.publish(&cluster, &status, event_sink) => match never {},
             Some(ended) = tasks.join_next() => match ended {
                 Ok(()) => "a Kubernetes watch ended unexpectedly".to_owned(),
                 Err(error) => format!("a Kubernetes watch failed: {error}"),
@@ -115,7 +117,7 @@ impl KubernetesDiscovery {
     #[boxed]
     async fn watch(
         &self,
-        board: &Arc<WatchStatus>,
+        status: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
         events: &EventCounters<'_>,
     ) -> Result<RoleWatches, ComponentError> {
@@ -134,10 +136,11 @@ impl KubernetesDiscovery {
         }
         namespaces.sort();
         namespaces.dedup();
+
         let connection = &ApiServerConnection::to(&self.access).await?;
         let mut watches = WatchFactory {
             connection,
-            board,
+            watch_status: status,
             tasks,
         };
         let kind = |kind: DiscoveryRole| {
@@ -146,23 +149,24 @@ impl KubernetesDiscovery {
         };
         let is_attached = arguments.attach_metadata.namespace;
         let all = &namespaces;
+
         Ok(RoleWatches {
             role: arguments.role,
             nodes: kind(DiscoveryRole::Node)
-                .map(|(which, events)| watches.everywhere(&which, &events)),
+                .map(|(selector, events)| watches.everywhere(&selector, &events)),
             namespaces: is_attached.then(|| {
                 watches.everywhere(&WatchSelector::default(), &WatchEventCounters::default())
             }),
             pods: kind(DiscoveryRole::Pod)
-                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+                .map(|(selector, events)| watches.namespaced(all, &selector, &events)),
             services: kind(DiscoveryRole::Service)
-                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+                .map(|(selector, events)| watches.namespaced(all, &selector, &events)),
             endpoints: kind(DiscoveryRole::Endpoints)
-                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+                .map(|(selector, events)| watches.namespaced(all, &selector, &events)),
             slices: kind(DiscoveryRole::EndpointSlice)
-                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+                .map(|(selector, events)| watches.namespaced(all, &selector, &events)),
             ingresses: kind(DiscoveryRole::Ingress)
-                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+                .map(|(selector, events)| watches.namespaced(all, &selector, &events)),
         })
     }
 
@@ -170,34 +174,36 @@ impl KubernetesDiscovery {
     async fn publish(
         &self,
         cluster: &RoleWatches,
-        board: &WatchStatus,
+        status: &WatchStatus,
         event_sink: &impl TargetSink,
     ) -> Infallible {
-        let mut memory = PodTargetCache::default();
+        let mut cache = PodTargetCache::default();
         loop {
-            let world = tokio::select! {
+            let objects = tokio::select! {
                 biased;
-                world = cluster.world() => world,
-                () = board.changed() => {
+                objects = cluster.world() => objects,
+                () = status.changed() => {
                     // A watch failed before the initial lists completed.
-                    if let Some(message) = board.problem() {
+                    if let Some(message) = status.problem() {
                         event_sink.failed(message);
                     }
                     continue;
                 }
             };
-            let began = Instant::now();
+
+            let started = Instant::now();
             let targets = match cluster.role {
-                DiscoveryRole::Pod => memory.targets(&world),
-                role => role.targets(&world),
+                DiscoveryRole::Pod => cache.targets(&objects),
+                role => role.targets(&objects),
             };
             let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
-            event_sink.update(targets, board.problem());
-            drop(world);
-            let pause = began.elapsed() * PAUSE_FACTOR;
+            event_sink.update(targets, status.problem());
+            drop(objects);
+
+            let pause = started.elapsed() * PAUSE_FACTOR;
             let pause = pause.max(PAUSE_BY_TARGET.saturating_mul(count));
             tokio::time::sleep(pause.clamp(PAUSES.0, PAUSES.1)).await;
-            board.changed().await;
+            status.changed().await;
         }
     }
 }

@@ -90,7 +90,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let content = Mutex::new(read(Path::new(&arguments.filename))?);
+        let content = Mutex::new(read_file(Path::new(&arguments.filename))?);
         let family: Family<FileMetricLabels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
             "Unix time of the last successful read of the file",
@@ -140,7 +140,7 @@ impl graph::Component for Component {
 impl Component {
     async fn refresh(&self) {
         let path = PathBuf::from(&self.arguments.filename);
-        let result = tokio::task::spawn_blocking(move || read(&path)).await;
+        let result = tokio::task::spawn_blocking(move || read_file(&path)).await;
         match result.unwrap_or_else(|error| Err(format!("failed to read the file: {error}"))) {
             Ok(text) => {
                 let now = SystemTime::now()
@@ -169,7 +169,7 @@ impl Component {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
+fn read_file(path: &Path) -> Result<String, String> {
     let failed = |error| format!("failed to read {}: {error}", path.display());
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
@@ -191,17 +191,17 @@ mod tests {
 
     #[test]
     fn rejects_binary_and_oversized_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
-        assert!(read(&path).unwrap_err().contains("failed to read"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        assert!(read_file(&path).unwrap_err().contains("failed to read"));
         std::fs::write(&path, "text\n").unwrap();
-        assert_eq!(read(&path).as_deref(), Ok("text\n"));
+        assert_eq!(read_file(&path).as_deref(), Ok("text\n"));
         std::fs::write(&path, [0xff]).unwrap();
-        assert!(read(&path).unwrap_err().contains("not UTF-8"));
+        assert!(read_file(&path).unwrap_err().contains("not UTF-8"));
         std::fs::File::create(&path)
             .unwrap()
             .set_len(CONTENT_BYTES_MAX + 1)
             .unwrap();
-        assert!(read(&path).unwrap_err().contains("larger than"));
+        assert!(read_file(&path).unwrap_err().contains("larger than"));
     }
 }

@@ -99,7 +99,8 @@ impl graph::Component for Component {
                 () = stop.cancelled() => return Ok(()),
                 _ = interval.tick() => {}
             }
-            let (patterns, age) = (self.patterns.clone(), self.arguments.ignore_older_than);
+            let patterns = self.patterns.clone();
+            let age = self.arguments.ignore_older_than;
             let work = tokio::task::spawn_blocking(move || LabeledPattern::find(&patterns, age));
             let found = work.await.map_err(|error| error.to_string())?;
             let changed = {

@@ -24,8 +24,8 @@ use syntax::Secret;
 
 use super::{private_key, session::OciSession};
 use crate::{
-    credentials::{exposed, read_secret},
-    json::{below, read},
+    credentials::{expose_or_empty, read_secret},
+    json::{join_url, parse_response},
     json_api::JsonApi,
 };
 
@@ -81,7 +81,7 @@ enum OciAuthentication {
 
 impl OciIdentity {
     fn check(&self) -> Result<(), ArgumentError> {
-        let passphrase = exposed(&self.key_passphrase);
+        let passphrase = expose_or_empty(&self.key_passphrase);
         for (name, value, is_required) in [
             ("tenancy", self.tenancy.as_str(), true),
             ("user", self.user.as_str(), true),
@@ -117,11 +117,11 @@ impl OciIdentity {
         region: &str,
     ) -> Result<(Arc<OciSession>, Duration), ComponentError> {
         if self.auth == OciAuthentication::InstancePrincipal {
-            return federate(client, region)
+            return federate_instance(client, region)
                 .await
                 .context("failed to authenticate as an instance principal");
         }
-        let inline = exposed(&self.key_passphrase);
+        let inline = expose_or_empty(&self.key_passphrase);
         let passphrase =
             read_secret(inline, "key_passphrase_file", &self.key_passphrase_file).await?;
         let key = read_secret("", "key_file", &self.key_file).await?;
@@ -133,7 +133,7 @@ impl OciIdentity {
                 "{}/{}/{}",
                 self.tenancy, self.user, self.fingerprint
             )),
-            key: private_key::parse(key.as_bytes(), &passphrase)
+            key: private_key::parse_pem(key.as_bytes(), &passphrase)
                 .with_context(|| format!("invalid key_file {}", self.key_file))?,
         };
         Ok((Arc::new(session), Duration::ZERO))
@@ -141,7 +141,7 @@ impl OciIdentity {
 }
 
 /// Exchanges the instance's certificate for a security token that is bound to a new key.
-async fn federate(
+async fn federate_instance(
     client: &HttpClient,
     region: &str,
 ) -> Result<(Arc<OciSession>, Duration), ComponentError> {
@@ -150,11 +150,12 @@ async fn federate(
     let direct = HttpClient::new(&HttpClientArguments::default())?;
     let api = JsonApi::new(http_client::url(&base)?, direct)
         .with_header("authorization", "Bearer Oracle")?;
-    let own_region = metadata(&api, "/instance/canonicalRegionName").await?;
-    let leaf = pem::parse(metadata(&api, "/identity/cert.pem").await?)?.into_contents();
+    let own_region = fetch_metadata(&api, "/instance/canonicalRegionName").await?;
+    let leaf = pem::parse(fetch_metadata(&api, "/identity/cert.pem").await?)?.into_contents();
     let intermediate =
-        pem::parse(metadata(&api, "/identity/intermediate.pem").await?)?.into_contents();
-    let key = private_key::parse(&metadata(&api, "/identity/key.pem").await?, "")?;
+        pem::parse(fetch_metadata(&api, "/identity/intermediate.pem").await?)?.into_contents();
+    let key = private_key::parse_pem(&fetch_metadata(&api, "/identity/key.pem").await?, "")?;
+
     let tenancy = certificate_tenancy(&leaf).ok_or(InstancePrincipalError::NoTenancy)?;
     let fingerprint: Vec<_> = Sha1::digest(&leaf)
         .iter()
@@ -167,6 +168,7 @@ async fn federate(
         tenancy,
         key,
     };
+
     let key = tokio::task::spawn_blocking(|| RsaKeyPair::generate(KeySize::Rsa2048)).await??;
     let public: PublicKeyX509Der<'static> = key.public_key().as_der()?;
     let body = json!({
@@ -176,21 +178,22 @@ async fn federate(
     });
     let url = instance.url("auth", "/v1/x509", &[])?;
     let request = Request::post(&url).body(body.to_string().into())?;
-    let grant = read(&url, &instance.send(request).await?)?;
+    let grant = parse_response(&url, &instance.send(request).await?)?;
     let token = grant["token"]
         .as_str()
         .ok_or(InstancePrincipalError::NoToken)?;
+
     let session = OciSession {
         region: region.to_owned(),
         key_id: Secret::new(format!("ST${token}")),
         key,
         ..instance
     };
-    Ok((Arc::new(session), lifetime(token).unwrap_or_default()))
+    Ok((Arc::new(session), token_lifetime(token).unwrap_or_default()))
 }
 
-async fn metadata(api: &JsonApi, path: &'static str) -> Result<Bytes, ComponentError> {
-    let request = Request::get(below(&api.url, path, &[])?).body(Bytes::new())?;
+async fn fetch_metadata(api: &JsonApi, path: &'static str) -> Result<Bytes, ComponentError> {
+    let request = Request::get(join_url(&api.url, path, &[])?).body(Bytes::new())?;
     let response = api.send_request(request).await?;
     if !response.status().is_success() {
         return Err(InstancePrincipalError::Metadata(path, response.status()).into());
@@ -209,7 +212,7 @@ fn certificate_tenancy(der: &[u8]) -> Option<String> {
         })
 }
 
-fn lifetime(token: &str) -> Option<Duration> {
+fn token_lifetime(token: &str) -> Option<Duration> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let expiry = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_u64()?;
     expiry

@@ -17,7 +17,7 @@ pub(super) enum PrivateKeyError {
     Decryption,
 }
 
-pub(super) fn parse(text: &[u8], passphrase: &str) -> Result<RsaKeyPair, PrivateKeyError> {
+pub(super) fn parse_pem(text: &[u8], passphrase: &str) -> Result<RsaKeyPair, PrivateKeyError> {
     let block = pem::parse(text).map_err(|_| PrivateKeyError::Format)?;
     let content = block.contents();
     let decrypted = match (block.tag(), block.headers().get("DEK-Info")) {

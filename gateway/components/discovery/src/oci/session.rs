@@ -22,7 +22,7 @@ use support::{
 };
 use syntax::Secret;
 
-use crate::json::{array, below, read, text};
+use crate::json::{join_url, parse_response, require_array, to_text};
 
 const API_VERSION: &str = "20160918";
 
@@ -48,7 +48,7 @@ impl OciSession {
         let listed = self.list("identity", "compartments", &filter).await?;
         let active = listed.iter().filter(|it| it["lifecycleState"] == "ACTIVE");
         Ok(active
-            .map(|it| text(&it["id"]))
+            .map(|it| to_text(&it["id"]))
             .chain([self.tenancy.clone()])
             .collect())
     }
@@ -60,7 +60,9 @@ impl OciSession {
         collection: &str,
         filter: &[(&str, &str)],
     ) -> Result<Vec<Value>, ComponentError> {
-        let (mut items, mut tokens, mut token) = (Vec::new(), PageTokens::default(), String::new());
+        let mut items = Vec::new();
+        let mut tokens = PageTokens::default();
+        let mut token = String::new();
         loop {
             let mut parameters = filter.to_vec();
             parameters.push(("limit", "100"));
@@ -72,11 +74,13 @@ impl OciSession {
                 &format!("/{API_VERSION}/{collection}"),
                 &parameters,
             )?;
+
             let response = self.send(Request::get(&url).body(Bytes::new())?).await?;
-            let page = read(&url, &response)?;
-            let found = array(&page, collection)?;
-            response_memory::retain(found)?;
-            items.extend_from_slice(found);
+            let page = parse_response(&url, &response)?;
+            let page_items = require_array(&page, collection)?;
+            response_memory::retain(page_items)?;
+            items.extend_from_slice(page_items);
+
             let next = response
                 .headers()
                 .get("opc-next-page")
@@ -103,7 +107,7 @@ impl OciSession {
                 );
                 continue;
             }
-            let vnic = read(&url, &response)?;
+            let vnic = parse_response(&url, &response)?;
             if vnic["isPrimary"] == true {
                 return Ok(vnic);
             }
@@ -123,7 +127,7 @@ impl OciSession {
             self.region,
             realm_domain(&self.tenancy)
         );
-        below(&http_client::url(&base)?, path, parameters)
+        join_url(&http_client::url(&base)?, path, parameters)
     }
 
     pub(super) async fn send(
@@ -141,7 +145,8 @@ impl OciSession {
     }
 
     fn sign(&self, request: &Request<Bytes>) -> Result<HeaderMap, ComponentError> {
-        let (url, body) = (request.uri(), request.body());
+        let url = request.uri();
+        let body = request.body();
         let method = request.method().as_str().to_ascii_lowercase();
         let path = url.path_and_query().map_or("/", |path| path.as_str());
         let mut fields = vec![
@@ -156,7 +161,10 @@ impl OciSession {
             fields.push(("content-type", "application/json".to_owned()));
             fields.push(("x-content-sha256", STANDARD.encode(digest(&SHA256, body))));
         }
-        let (mut headers, mut names, mut lines) = (HeaderMap::new(), Vec::new(), Vec::new());
+
+        let mut headers = HeaderMap::new();
+        let mut names = Vec::new();
+        let mut lines = Vec::new();
         for (name, value) in fields {
             if !matches!(name, "(request-target)" | "host") {
                 headers.insert(name, value.parse()?);
@@ -164,6 +172,7 @@ impl OciSession {
             names.push(name);
             lines.push(format!("{name}: {value}"));
         }
+
         let mut signature = vec![0; self.key.public_modulus_len()];
         self.key.sign(
             &RSA_PKCS1_SHA256,
@@ -171,6 +180,7 @@ impl OciSession {
             lines.join("\n").as_bytes(),
             &mut signature,
         )?;
+
         let authorization = format!(
             r#"Signature version="1",headers="{}",keyId="{}",algorithm="rsa-sha256",signature="{}""#,
             names.join(" "),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use support::{ArgumentError, blocks::http_client};
 use syntax::Secret;
 
-use crate::credentials::exposed;
+use crate::credentials::expose_or_empty;
 
 /// The Keystone server and the credentials for it.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -88,6 +88,7 @@ impl KeystoneCredentials {
                     .take_if(|secret| !secret.expose().is_empty());
             }),
         ];
+
         let request = self.token_request();
         let mut warnings = Vec::new();
         for (name, clear) in fields {
@@ -145,7 +146,8 @@ impl KeystoneCredentials {
     }
 
     pub(super) fn token_request(&self) -> Result<Value, ArgumentError> {
-        let [password, secret] = [&self.password, &self.application_credential_secret].map(exposed);
+        let [password, secret] =
+            [&self.password, &self.application_credential_secret].map(expose_or_empty);
         if !password.is_empty() {
             let mut user = self.user()?;
             user["password"] = password.into();
@@ -156,13 +158,15 @@ impl KeystoneCredentials {
             }
             return Ok(json!({"auth": auth}));
         }
+
         if secret.is_empty() {
             return Err(ArgumentError::new(
                 "password",
                 "or application_credential_secret is required",
             ));
         }
-        let mut credential = reference(
+
+        let mut credential = id_or_name(
             &self.application_credential_id,
             &self.application_credential_name,
         )
@@ -176,6 +180,7 @@ impl KeystoneCredentials {
         if self.application_credential_id.is_empty() {
             credential["user"] = self.user()?;
         }
+
         // An application credential has its own scope.
         let identity =
             json!({"methods": ["application_credential"], "application_credential": credential});
@@ -189,11 +194,11 @@ impl KeystoneCredentials {
 
     /// Refers to a user or project, whose name is unique only within a domain.
     fn in_domain(&self, id: &str, name: &str) -> Result<Option<Value>, ArgumentError> {
-        let Some(mut object) = reference(id, name) else {
+        let Some(mut object) = id_or_name(id, name) else {
             return Ok(None);
         };
         if id.is_empty() {
-            object["domain"] = reference(&self.domain_id, &self.domain_name).ok_or_else(|| {
+            object["domain"] = id_or_name(&self.domain_id, &self.domain_name).ok_or_else(|| {
                 ArgumentError::new(
                     "domain_name",
                     "or domain_id is required with username or project_name",
@@ -204,7 +209,7 @@ impl KeystoneCredentials {
     }
 }
 
-fn reference(id: &str, name: &str) -> Option<Value> {
+fn id_or_name(id: &str, name: &str) -> Option<Value> {
     match (id, name) {
         ("", "") => None,
         ("", name) => Some(json!({"name": name})),

@@ -14,7 +14,7 @@ use support::{
 
 use super::{Arguments, EndpointInterface};
 use crate::{
-    json::{array, list, read, text},
+    json::{as_list, parse_response, require_array, to_text},
     json_api::JsonApi,
 };
 
@@ -46,17 +46,16 @@ impl<'a> OpenStackSession<'a> {
         let credentials = arguments
             .credentials
             .or_environment(|name| std::env::var(name).ok());
-        let (url, body) = (
-            credentials.token_url()?,
-            credentials.token_request()?.to_string(),
-        );
+        let url = credentials.token_url()?;
+        let body = credentials.token_request()?.to_string();
         let request = Request::post(url.clone())
             .header(header::CONTENT_TYPE, "application/json")
             .body(Bytes::from(body))?;
         let api = JsonApi::new(url.clone(), client.clone());
         let response = api.send_request(request).await?;
         let catalog =
-            read(&url, &response).context("failed to authenticate")?["token"]["catalog"].clone();
+            parse_response(&url, &response).context("failed to authenticate")?["token"]["catalog"]
+                .clone();
         let token = response
             .headers()
             .get("x-subject-token")
@@ -76,10 +75,10 @@ impl<'a> OpenStackSession<'a> {
             EndpointInterface::Internal => "internal",
             EndpointInterface::Public => "public",
         };
-        list(&self.catalog)
+        as_list(&self.catalog)
             .iter()
             .filter(|service| service["type"] == kind)
-            .flat_map(|service| list(&service["endpoints"]))
+            .flat_map(|service| as_list(&service["endpoints"]))
             .filter(|endpoint| endpoint["interface"] == interface)
             .filter(|endpoint| {
                 region.is_empty() || endpoint["region"] == region || endpoint["region_id"] == region
@@ -96,12 +95,13 @@ impl<'a> OpenStackSession<'a> {
         path: &str,
         name: &'static str,
     ) -> Result<Vec<Value>, ComponentError> {
-        let (mut all, mut location) = (Vec::new(), format!("{}{path}", self.endpoint(service)?));
+        let mut all = Vec::new();
+        let mut location = format!("{}{path}", self.endpoint(service)?);
         loop {
             let url =
                 http_client::url(&location).with_context(|| format!("the {service} endpoint"))?;
-            let page = read(&url, &self.api.send(&url).await?)?;
-            let items = array(&page[name], name)?;
+            let page = parse_response(&url, &self.api.send(&url).await?)?;
+            let items = require_array(&page[name], name)?;
             response_memory::retain(items)?;
             all.extend_from_slice(items);
             if all.len() > TARGETS_MAX {
@@ -120,7 +120,7 @@ impl<'a> OpenStackSession<'a> {
 
 /// Uses only the query of the link. Behind a proxy, its scheme and host are often wrong.
 fn next_page(location: &str, links: &Value) -> Option<String> {
-    let link = text(&list(links).iter().find(|link| link["rel"] == "next")?["href"]);
+    let link = to_text(&as_list(links).iter().find(|link| link["rel"] == "next")?["href"]);
     Some(format!(
         "{}?{}",
         location.split('?').next()?,

@@ -6,18 +6,19 @@ use engine::discovery::Target;
 use serde_json::Value;
 
 use super::OvhService;
-use crate::json::{PrefixedLabels, strings, text};
+use crate::json::{PrefixedLabels, to_strings, to_text};
 
 /// Returns `None` for a server without an IP address.
-pub(super) fn target(service: OvhService, server: &Value, ips: &Value) -> Option<Target> {
+pub(super) fn server_target(service: OvhService, server: &Value, ips: &Value) -> Option<Target> {
     let mut labels = match service {
         OvhService::DedicatedServer => dedicated_server(server),
-        OvhService::Vps => vps(server),
+        OvhService::Vps => vps_labels(server),
     };
     labels.set("name", &server["name"]);
     labels.set("state", &server["state"]);
-    let (mut ipv4, mut ipv6) = (None, None);
-    for ip in strings(ips) {
+    let mut ipv4 = None;
+    let mut ipv6 = None;
+    for ip in to_strings(ips) {
         // Any other prefix length denotes a routed block, not the server's address.
         match ip.trim_end_matches("/32").parse::<IpAddr>() {
             Ok(IpAddr::V4(ip)) if !ip.is_unspecified() => ipv4 = Some(ip.to_string()),
@@ -27,7 +28,7 @@ pub(super) fn target(service: OvhService, server: &Value, ips: &Value) -> Option
     }
     labels.set_text("ipv4", ipv4.as_deref().unwrap_or_default());
     labels.set_text("ipv6", ipv6.as_deref().unwrap_or_default());
-    let labels = labels.with("instance", text(&server["name"]));
+    let labels = labels.with("instance", to_text(&server["name"]));
     Some(labels.into_target(ipv4.or(ipv6.map(|ip| format!("[{ip}]")))?))
 }
 
@@ -45,7 +46,7 @@ fn dedicated_server(server: &Value) -> PrefixedLabels {
     labels
 }
 
-fn vps(server: &Value) -> PrefixedLabels {
+fn vps_labels(server: &Value) -> PrefixedLabels {
     let mut labels = PrefixedLabels::new("__meta_ovhcloud_vps_");
     labels.set("cluster", &server["cluster"]);
     labels.set("display_name", &server["displayName"]);
@@ -63,7 +64,7 @@ fn vps(server: &Value) -> PrefixedLabels {
     labels.set_integer("model_vcore", &model["vcore"]);
     // The API misspells this field.
     labels.set_integer("maximum_additional_ip", &model["maximumAdditionnalIp"]);
-    let datacenters = strings(&model["datacenter"]).join(" ");
+    let datacenters = to_strings(&model["datacenter"]).join(" ");
     labels.set_text("datacenter", format!("[{datacenters}]"));
     labels
 }
@@ -84,7 +85,7 @@ mod tests {
             ),
             (json!(["0.0.0.0", "2001:db8::/64"]), None),
         ] {
-            let found = target(OvhService::Vps, &json!({ "name": "a" }), &ips);
+            let found = server_target(OvhService::Vps, &json!({ "name": "a" }), &ips);
             assert_eq!(found.as_ref().and_then(|it| it.get("__address__")), address);
         }
     }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Arguments, PAGE_SIZE, PAGINATION};
 use crate::{
-    json::{PrefixedLabels, list, strings, text},
+    json::{PrefixedLabels, as_list, to_strings, to_text},
     json_api::JsonApi,
 };
 
@@ -36,7 +36,7 @@ const LABELS: &[(&str, &str)] = &[
     ("zone", "/zone"),
 ];
 
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     api: &JsonApi,
     arguments: &Arguments,
 ) -> Result<Vec<Target>, ComponentError> {
@@ -54,7 +54,7 @@ pub(super) async fn targets(
     let targets = servers.iter().filter_map(|server| {
         let mut labels = server_labels(server);
         labels.set_text("region", region);
-        if let Some(host) = address(server) {
+        if let Some(host) = server_address(server) {
             return Some(labels.at(host, arguments.port));
         }
         let host = interface_ids(server).find_map(|id| private.get(&id))?;
@@ -64,16 +64,16 @@ pub(super) async fn targets(
     Ok(targets.collect())
 }
 
-fn address(server: &Value) -> Option<&str> {
+fn server_address(server: &Value) -> Option<&str> {
     ["/private_ip", "/public_ip/address", "/ipv6/address"]
         .into_iter()
         .find_map(|pointer| server.pointer(pointer)?.as_str())
 }
 
 fn interface_ids(server: &Value) -> impl Iterator<Item = String> {
-    list(&server["private_nics"])
+    as_list(&server["private_nics"])
         .iter()
-        .map(|nic| text(&nic["id"]))
+        .map(|nic| to_text(&nic["id"]))
 }
 
 /// Returns the IPv4 addresses, by interface ID, of servers that are only in private networks.
@@ -84,7 +84,7 @@ async fn private_addresses(
 ) -> Result<HashMap<String, String>, ComponentError> {
     let ids: Vec<String> = servers
         .iter()
-        .filter(|server| address(server).is_none())
+        .filter(|server| server_address(server).is_none())
         .flat_map(interface_ids)
         .collect();
     let path = format!("/ipam/v1/regions/{region}/ips");
@@ -98,7 +98,7 @@ async fn private_addresses(
         for ip in api.list(&path, &filter, "ips", &PAGINATION).await? {
             let host = ip["address"].as_str().and_then(|it| it.split('/').next());
             if let Some(host) = host.filter(|_| ip["is_ipv6"] != true) {
-                addresses.insert(text(&ip["resource"]["id"]), host.to_owned());
+                addresses.insert(to_text(&ip["resource"]["id"]), host.to_owned());
             }
         }
     }
@@ -108,7 +108,7 @@ async fn private_addresses(
 fn server_labels(server: &Value) -> PrefixedLabels {
     let mut labels = PrefixedLabels::new("__meta_scaleway_instance_");
     labels.set_pointers(server, LABELS);
-    labels.set_joined("tags", &strings(&server["tags"]), ",");
+    labels.set_joined("tags", &to_strings(&server["tags"]), ",");
     if server["public_ip"]["family"] != "inet6" {
         labels.set_some("public_ipv4", &server["public_ip"]["address"]);
     }
@@ -116,10 +116,10 @@ fn server_labels(server: &Value) -> PrefixedLabels {
         ("public_ipv4_addresses", "inet"),
         ("public_ipv6_addresses", "inet6"),
     ] {
-        let ips: Vec<_> = list(&server["public_ips"])
+        let ips: Vec<_> = as_list(&server["public_ips"])
             .iter()
             .filter(|ip| ip["family"] == family)
-            .map(|ip| text(&ip["address"]))
+            .map(|ip| to_text(&ip["address"]))
             .collect();
         labels.set_joined(name, &ips, ",");
     }

@@ -10,8 +10,8 @@ use support::{ArgumentError, blocks::http_client, uuid::uuid};
 use syntax::Secret;
 
 use crate::{
-    credentials::{exposed, read_secret},
-    json::{read, text},
+    credentials::{expose_or_empty, read_secret},
+    json::{parse_response, to_text},
     json_api::JsonApi,
 };
 
@@ -54,7 +54,7 @@ pub(super) struct ServiceAccount {
 
 impl ServiceAccount {
     fn check(&self) -> Result<(), ArgumentError> {
-        if !exposed(&self.service_account_key).is_empty()
+        if !expose_or_empty(&self.service_account_key).is_empty()
             && !self.service_account_key_path.is_empty()
         {
             let why = "and service_account_key_path are mutually exclusive; set only one";
@@ -65,7 +65,7 @@ impl ServiceAccount {
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let sources = [
-            ("private_key", exposed(&self.private_key)),
+            ("private_key", expose_or_empty(&self.private_key)),
             ("private_key_path", self.private_key_path.as_str()),
             ("credentials_file_path", self.credentials_file_path.as_str()),
         ];
@@ -85,7 +85,8 @@ impl ServiceAccount {
     }
 
     pub(super) fn is_set(&self) -> bool {
-        !exposed(&self.service_account_key).is_empty() || !self.service_account_key_path.is_empty()
+        !expose_or_empty(&self.service_account_key).is_empty()
+            || !self.service_account_key_path.is_empty()
     }
 
     /// Returns `api` with an access token, and the token's lifetime.
@@ -93,7 +94,7 @@ impl ServiceAccount {
         &self,
         api: &JsonApi,
     ) -> Result<(JsonApi, Duration), ComponentError> {
-        let inline = exposed(&self.service_account_key);
+        let inline = expose_or_empty(&self.service_account_key);
         let key = read_secret(
             inline,
             "service_account_key_path",
@@ -102,6 +103,7 @@ impl ServiceAccount {
         .await?;
         let key: Value = serde_json::from_str(&key).unwrap_or_default();
         let assertion = self.assertion(&key["credentials"]).await?;
+
         let url = env::var("STACKIT_TOKEN_BASEURL").unwrap_or_else(|_| TOKEN_URL.to_owned());
         let url = http_client::url(&url).context("STACKIT_TOKEN_BASEURL")?;
         let form =
@@ -109,10 +111,11 @@ impl ServiceAccount {
         let request = Request::post(&url)
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(form.into())?;
-        let grant = read(&url, &api.send_request(request).await?)?;
+        let grant = parse_response(&url, &api.send_request(request).await?)?;
         let token = grant["access_token"]
             .as_str()
             .ok_or(ServiceAccountError::NoToken)?;
+
         let api = api
             .clone()
             .with_header("authorization", &format!("Bearer {token}"))?;
@@ -146,12 +149,12 @@ impl ServiceAccount {
         let names = ["STACKIT_PRIVATE_KEY", "STACKIT_PRIVATE_KEY_PATH"];
         let sources = [
             [
-                exposed(&self.private_key).to_owned(),
+                expose_or_empty(&self.private_key).to_owned(),
                 self.private_key_path.clone(),
             ],
             names.map(|name| env::var(name).unwrap_or_default()),
-            names.map(|name| text(&file[name])),
-            [text(&credentials["privateKey"]), String::new()],
+            names.map(|name| to_text(&file[name])),
+            [to_text(&credentials["privateKey"]), String::new()],
         ];
         for [inline, path] in sources {
             if !inline.is_empty() {

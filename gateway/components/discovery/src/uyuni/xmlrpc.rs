@@ -13,7 +13,7 @@ use serde_json::Value;
 use support::blocks::http_client::HttpClient;
 
 use crate::{
-    json::{list, text},
+    json::{as_list, to_text},
     xml,
 };
 
@@ -33,8 +33,8 @@ impl XmlRpcClient {
         parameters: &Value,
     ) -> Result<Value, ComponentError> {
         let mut body = format!("<methodCall><methodName>{method}</methodName><params>");
-        for parameter in list(parameters) {
-            body.push_str(&format!("<param>{}</param>", encode(parameter)));
+        for parameter in as_list(parameters) {
+            body.push_str(&format!("<param>{}</param>", encode_value(parameter)));
         }
         body.push_str("</params></methodCall>");
         let request = Request::post(&self.url)
@@ -48,41 +48,41 @@ impl XmlRpcClient {
             return Err(format!("{} returned {}", self.url, response.status()).into());
         }
         let document = String::from_utf8_lossy(response.body());
-        let root = xml::read(&document, &["data", "struct"])
+        let root = xml::parse_document(&document, &["data", "struct"])
             .with_context(|| format!("invalid response from {}", self.url))?;
         if let Some(fault) = root.get("fault") {
-            let reason = text(&decode(&fault["value"])["faultString"]);
+            let reason = to_text(&decode_value(&fault["value"])["faultString"]);
             return Err(format!("{method} failed: {reason}").into());
         }
-        Ok(decode(&root["params"]["param"]["value"]))
+        Ok(decode_value(&root["params"]["param"]["value"]))
     }
 }
 
-fn encode(value: &Value) -> String {
+fn encode_value(value: &Value) -> String {
     match value {
         Value::Array(items) => {
-            let items: String = items.iter().map(encode).collect();
+            let items: String = items.iter().map(encode_value).collect();
             format!("<value><array><data>{items}</data></array></value>")
         }
         Value::Number(number) => format!("<value><int>{number}</int></value>"),
-        other => format!("<value><string>{}</string></value>", escape(text(other))),
+        other => format!("<value><string>{}</string></value>", escape(to_text(other))),
     }
 }
 
 /// Converts a `value` element. The XML parser limits the depth of the recursion.
-fn decode(element: &Value) -> Value {
+fn decode_value(element: &Value) -> Value {
     let Some((kind, content)) = element.as_object().and_then(|it| it.iter().next()) else {
         // A value without a type element is a string.
         return element.clone();
     };
     match kind.as_str() {
-        "array" => list(&content["data"]).iter().map(decode).collect(),
-        "struct" => list(content)
+        "array" => as_list(&content["data"]).iter().map(decode_value).collect(),
+        "struct" => as_list(content)
             .iter()
-            .map(|member| (text(&member["name"]), decode(&member["value"])))
+            .map(|member| (to_text(&member["name"]), decode_value(&member["value"])))
             .collect(),
-        "int" | "i4" | "i8" => text(content).trim().parse::<i64>().ok().into(),
-        "boolean" => Value::Bool(text(content).trim() == "1"),
+        "int" | "i4" | "i8" => to_text(content).trim().parse::<i64>().ok().into(),
+        "boolean" => Value::Bool(to_text(content).trim() == "1"),
         _ => content.clone(),
     }
 }

@@ -81,8 +81,8 @@ impl MatcherBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let place = self.client.at(&self.address);
-        place
+        let endpoint = self.client.at(&self.address);
+        endpoint
             .map(drop)
             .map_err(|why| ArgumentError::new("address", why))
     }

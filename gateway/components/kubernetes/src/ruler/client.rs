@@ -11,7 +11,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use support::blocks::http_client::HttpClient;
 
-use super::groups::{Groups, RuleGroup, read};
+use super::groups::{Groups, RuleGroup, parse_response};
 
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ impl RulerClient {
         }
         let response = self.check("failed to list rules", response)?;
         let text = String::from_utf8_lossy(response.body());
-        read(&text).with_context(|| format!("invalid response from {}", self.url))
+        parse_response(&text).with_context(|| format!("invalid response from {}", self.url))
     }
 
     /// Creates or replaces a rule group.
@@ -134,7 +134,8 @@ impl RulerClient {
         let words = String::from_utf8_lossy(response.body());
         let words = words.trim().chars().take(ERROR_CHARS_MAX);
         let words: String = words.filter(|letter| !letter.is_control()).collect();
-        let (url, status) = (&self.url, response.status());
+        let url = &self.url;
+        let status = response.status();
         Err(format!("{what}: {url} returned {status}: {words}"))
     }
 }

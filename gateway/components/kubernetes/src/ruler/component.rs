@@ -132,14 +132,14 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
 impl<D: RulerBackend> RulerSyncer<D> {
     /// Syncs on every change until a watch fails.
     async fn follow(&self, access: &ApiServerConfig) -> Result<(), ComponentError> {
-        let board = Arc::new(WatchStatus::default());
+        let status = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = ApiServerConnection::to(access).await?;
         let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
         let common = D::common(&self.arguments);
         let mut watches = WatchFactory {
             connection: &connection,
-            board: &board,
+            watch_status: &status,
             tasks: &mut tasks,
         };
         let label = |label: String| WatchSelector {
@@ -154,20 +154,22 @@ impl<D: RulerBackend> RulerSyncer<D> {
             namespaces: (!namespaces.label.is_empty())
                 .then(|| watches.everywhere(&namespaces, &events)),
         };
+
         let mut backoff = BACKOFF;
         loop {
             let (resources, namespaces) = tokio::select! {
                 biased;
                 // Nothing may be deleted before the initial lists are complete.
                 all = watched.all() => all,
-                () = board.changed() => {
-                    if let Some(problem) = board.problem() {
+                () = status.changed() => {
+                    if let Some(problem) = status.problem() {
                         self.ctx.report(Health::unhealthy(problem));
                     }
                     continue;
                 }
                 _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             };
+
             let desired = DesiredState::new(
                 &resources,
                 namespaces.as_ref(),
@@ -175,11 +177,12 @@ impl<D: RulerBackend> RulerSyncer<D> {
                 D::naming(&self.arguments),
                 D::LANGUAGE,
             );
-            let refused = desired.problems.iter().filter_map(|(place, why)| {
-                let resource = resources.get(place)?;
+            let refused = desired.problems.iter().filter_map(|(key, why)| {
+                let resource = resources.get(key)?;
                 Some(RejectedResource::new(&**resource, ACTION, why))
             });
             refusals.are(refused.collect());
+
             let synced = self.sync(&desired).await;
             self.updates.inc();
             self.failures.inc_by(u64::from(synced.is_err()));
@@ -193,8 +196,9 @@ impl<D: RulerBackend> RulerSyncer<D> {
                 }),
                 Err(error) => Some(error.to_string()),
             };
-            let problem = problem.or_else(|| board.problem());
+            let problem = problem.or_else(|| status.problem());
             self.report(desired, problem);
+
             let pause = match synced {
                 Ok(_) => {
                     backoff.reset();
@@ -208,7 +212,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
             };
             tokio::select! {
                 () = sleep(pause) => {}
-                () = board.changed() => sleep(PAUSE).await,
+                () = status.changed() => sleep(PAUSE).await,
             }
         }
     }
@@ -219,21 +223,22 @@ impl<D: RulerBackend> RulerSyncer<D> {
         let known = self.client.list().await?;
         let naming = D::naming(&self.arguments);
         let mut written = self.written.lock().await;
-        let (mut set, mut failed) = (Vec::new(), None);
+        let mut set = Vec::new();
+        let mut failed = None;
         let changes = desired.changes(&known, &written, naming);
         let is_contested = written.is_contested(&changes, &known);
         for change in changes {
-            let made = match change {
+            let result = match change {
                 RulerChange::Set(namespace, group) => {
-                    let made = self.client.set(namespace, group).await;
-                    if made.is_ok() {
+                    let result = self.client.set(namespace, group).await;
+                    if result.is_ok() {
                         set.push((namespace.to_owned(), group.clone()));
                     }
-                    made
+                    result
                 }
                 RulerChange::Remove(namespace, group) => self.client.remove(namespace, group).await,
             };
-            failed = failed.or(made.err());
+            failed = failed.or(result.err());
         }
         if !set.is_empty() {
             written.record(set, &self.client.list().await?);

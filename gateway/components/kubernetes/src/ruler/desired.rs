@@ -37,10 +37,10 @@ pub struct NamespaceScheme<'a> {
 #[derive(Debug, Default)]
 pub(super) struct DesiredState {
     pub(super) groups: Groups,
-    /// Errors by resource name. The ruler namespaces of these resources, in `kept`, are left
+    /// Errors by resource name. The ruler namespaces of these resources, in `frozen`, are left
     /// unchanged.
     pub(super) problems: BTreeMap<String, String>,
-    kept: BTreeSet<String>,
+    frozen: BTreeSet<String>,
 }
 
 /// The groups that were written, by namespace and name.
@@ -104,7 +104,7 @@ pub(super) enum RulerChange<'a> {
 }
 
 impl NamespaceScheme<'_> {
-    fn of(&self, resource: &PrometheusRule) -> String {
+    fn namespace_for(&self, resource: &PrometheusRule) -> String {
         let metadata = &resource.metadata;
         let uid = text(&metadata.uid);
         [self.prefix, namespace(metadata), name(metadata), uid].join(self.separator)
@@ -132,8 +132,8 @@ impl NamespaceScheme<'_> {
                 return false;
             };
             let names = names.strip_suffix(separator).unwrap_or_default();
-            let mut places = names.match_indices(separator);
-            places.any(|(at, _)| is_name(&names[..at]) && is_name(&names[at + length..]))
+            let mut separators = names.match_indices(separator);
+            separators.any(|(at, _)| is_name(&names[..at]) && is_name(&names[at + length..]))
         })
     }
 }
@@ -161,17 +161,17 @@ impl DesiredState {
         language: QueryLanguage,
     ) -> Self {
         let mut desired = Self::default();
-        for (place, resource) in resources {
+        for (key, resource) in resources {
             let home = join("", namespace(&resource.metadata));
             if namespaces.is_some_and(|namespaces| !namespaces.contains_key(&home)) {
                 continue;
             }
-            let name = naming.of(resource);
-            match groups(resource, arguments, language) {
+            let name = naming.namespace_for(resource);
+            match build_groups(resource, arguments, language) {
                 Ok(groups) => drop(desired.groups.insert(name, groups)),
                 Err(error) => {
-                    desired.problems.insert(place.clone(), error.to_string());
-                    desired.kept.insert(name);
+                    desired.problems.insert(key.clone(), error.to_string());
+                    desired.frozen.insert(name);
                 }
             }
         }
@@ -196,7 +196,7 @@ impl DesiredState {
         }
         let own = known
             .iter()
-            .filter(|(namespace, _)| naming.is_own(namespace) && !self.kept.contains(*namespace));
+            .filter(|(namespace, _)| naming.is_own(namespace) && !self.frozen.contains(*namespace));
         for (namespace, known) in own {
             let groups = self.groups.get(namespace);
             let is_wanted = |known: &&RuleGroup| {
@@ -210,7 +210,7 @@ impl DesiredState {
     }
 }
 
-fn groups(
+fn build_groups(
     resource: &PrometheusRule,
     arguments: &Arguments,
     language: QueryLanguage,
@@ -221,7 +221,7 @@ fn groups(
     let tenants = tenants.filter(|tenants| !tenants.is_empty());
     let tenants = tenants.into_iter().flat_map(|tenants| tenants.split(','));
     let tenants: Vec<String> = tenants.map(|tenant| tenant.trim().to_owned()).collect();
-    let matchers = matchers(resource, arguments)?;
+    let matchers = extra_matchers(resource, arguments)?;
     for group in &mut groups {
         group.source_tenants.clone_from(&tenants);
         for rule in &mut group.rules {
@@ -235,7 +235,10 @@ fn groups(
     Ok(groups)
 }
 
-fn matchers(resource: &PrometheusRule, arguments: &Arguments) -> Result<Vec<LabelMatcher>, String> {
+fn extra_matchers(
+    resource: &PrometheusRule,
+    arguments: &Arguments,
+) -> Result<Vec<LabelMatcher>, String> {
     let labels = resource.metadata.labels.as_ref();
     let blocks = arguments.extra_query_matchers.matchers.iter();
     let matchers = blocks.map(|block| {
@@ -272,7 +275,7 @@ mod tests {
         separator: "/",
     };
 
-    fn resource(name: &str, expr: &Json) -> PrometheusRule {
+    fn rule_resource(name: &str, expr: &Json) -> PrometheusRule {
         let uid = format!("00000000-0000-0000-0000-00000000000{}", name.len());
         serde_json::from_value(json!({
             "metadata": {
@@ -284,7 +287,7 @@ mod tests {
         .unwrap()
     }
 
-    fn desired(resources: &[PrometheusRule]) -> DesiredState {
+    fn desired_state(resources: &[PrometheusRule]) -> DesiredState {
         let arguments = decode(
             "address = \"http://m\"\nexternal_labels = {\"from\" = \"k8s\"}\nextra_query_matchers {\n \
              matcher {\n name = \"team\"\n match_type = \"=\"\n value_from_label = \"team\"\n}\n}",
@@ -294,7 +297,8 @@ mod tests {
         let shop: Namespace =
             serde_json::from_value(json!({ "metadata": { "name": "shop" } })).unwrap();
         let namespaces = [(key(&shop.metadata), Arc::new(shop))].into_iter();
-        let (arguments, language) = (arguments.unwrap(), QueryLanguage::PromQl);
+        let arguments = arguments.unwrap();
+        let language = QueryLanguage::PromQl;
         let resources = resources.collect();
         DesiredState::new(
             &resources,
@@ -308,7 +312,10 @@ mod tests {
     #[test]
     fn writes_missing_groups_and_deletes_stale_ones() {
         let one = "alloy/shop/a/00000000-0000-0000-0000-000000000001";
-        let both = desired(&[resource("a", &json!("up")), resource("bc", &json!("x{"))]);
+        let both = desired_state(&[
+            rule_resource("a", &json!("up")),
+            rule_resource("bc", &json!("x{")),
+        ]);
         let group = &both.groups[one][0];
         let text = serde_json::to_value(group).unwrap();
         assert_eq!(text["source_tenants"], json!(["x", "y"]));
@@ -316,7 +323,8 @@ mod tests {
         assert_eq!(text["rules"][0]["labels"], json!({ "from": "k8s" }));
         assert_eq!(both.problems["shop/bc"], "unclosed brace in the query: x{");
 
-        let (mut known, mut written) = (Groups::new(), WrittenGroups::default());
+        let mut known = Groups::new();
+        let mut written = WrittenGroups::default();
         let set = [RulerChange::Set(one, group)];
         assert_eq!(both.changes(&known, &written, NAMING), set);
         // A reformatted expression counts as up to date until it is changed in the ruler.
@@ -372,8 +380,9 @@ mod tests {
 
     #[test]
     fn detects_competing_writer() {
-        let all = desired(&[resource("a", &json!("up"))]);
-        let (mut written, nothing) = (WrittenGroups::default(), Groups::new());
+        let all = desired_state(&[rule_resource("a", &json!("up"))]);
+        let mut written = WrittenGroups::default();
+        let nothing = Groups::new();
         let mut undone = |known: &Groups| {
             let changes = all.changes(known, &written, NAMING);
             let set = changes.iter().filter_map(|change| match change {

@@ -106,22 +106,22 @@ impl PrometheusRule {
         }
         let spec = crate::spec::read::<PrometheusRuleSpec>(&self.spec)?;
         for (at, group) in spec.groups.iter().enumerate() {
-            let wrong = |why: String| Err(format!("groups[{at}] {why}").into());
+            let invalid = |why: String| Err(format!("groups[{at}] {why}").into());
             if group.name.is_empty() {
-                return wrong("has no name".to_owned());
+                return invalid("has no name".to_owned());
             }
             if spec.groups[..at]
                 .iter()
                 .any(|other| other.name == group.name)
             {
-                return wrong(format!("has the duplicate name {:?}", group.name));
+                return invalid(format!("has the duplicate name {:?}", group.name));
             }
             for (at, rule) in group.rules.iter().enumerate() {
                 if rule.record.is_empty() == rule.alert.is_empty() {
-                    return wrong(format!("rules[{at}] needs exactly one of record and alert"));
+                    return invalid(format!("rules[{at}] needs exactly one of record and alert"));
                 }
                 if rule.expr.is_empty() {
-                    return wrong(format!("rules[{at}] has no expr"));
+                    return invalid(format!("rules[{at}] has no expr"));
                 }
             }
         }
@@ -133,7 +133,7 @@ impl PrometheusRule {
 ///
 /// # Errors
 /// Fails if the response has another format.
-pub(super) fn read(response: &str) -> Result<Groups, ComponentError> {
+pub(super) fn parse_response(response: &str) -> Result<Groups, ComponentError> {
     let value = json(&parse_yaml_texts(response)?);
     if value.is_null() || value == "" {
         Ok(Groups::new())
@@ -204,7 +204,7 @@ mod tests {
 
     use super::*;
 
-    fn groups(spec: serde_json::Value) -> Result<Vec<RuleGroup>, String> {
+    fn parse_groups(spec: serde_json::Value) -> Result<Vec<RuleGroup>, String> {
         let resource = json!({ "metadata": { "name": "a" }, "spec": spec });
         serde_json::from_value::<PrometheusRule>(resource)
             .unwrap()
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn resource_and_ruler_groups_compare_equal() {
-        let resource = groups(json!({ "groups": [{
+        let resource = parse_groups(json!({ "groups": [{
             "name": "g", "interval": "60s", "limit": 5, "partial_response_strategy": "warn",
             "rules": [
                 { "record": "a:b", "expr": 1, "labels": { "x": "y" } },
@@ -226,7 +226,7 @@ mod tests {
                       - record: a:b\n          expr: \"1\"\n          labels:\n            x: \"y\"\n        \
                       - alert: Down\n          expr: up == 0\n          annotations:\n            text: |\n              \
                       gone\nempty: []\n";
-        let known = read(response).unwrap();
+        let known = parse_response(response).unwrap();
         assert_eq!(known["alloy/shop/web/1"], resource);
         assert_eq!(known.len(), 2);
         let posted = serde_json::to_string(&resource[0]).unwrap();
@@ -234,8 +234,8 @@ mod tests {
             posted.contains("\"limit\":5") && !posted.contains("\"for\""),
             "{posted}"
         );
-        assert_eq!(read("{}\n").unwrap(), Groups::new());
-        assert_eq!(read("").unwrap(), Groups::new());
+        assert_eq!(parse_response("{}\n").unwrap(), Groups::new());
+        assert_eq!(parse_response("").unwrap(), Groups::new());
     }
 
     #[test]
@@ -256,10 +256,10 @@ mod tests {
                 "\"often\" is not a valid duration",
             ),
         ] {
-            let error = groups(json!({ "groups": [group] })).unwrap_err();
+            let error = parse_groups(json!({ "groups": [group] })).unwrap_err();
             assert!(error.contains(words), "{error}");
         }
         let twice = json!({ "groups": [{ "name": "g" }, { "name": "g" }] });
-        assert!(groups(twice).unwrap_err().contains("duplicate name"));
+        assert!(parse_groups(twice).unwrap_err().contains("duplicate name"));
     }
 }

@@ -57,53 +57,57 @@ pub(super) fn add_matchers(
     matchers: &[LabelMatcher],
     language: QueryLanguage,
 ) -> Result<String, ComponentError> {
-    let mut made = String::with_capacity(query.len());
+    let mut rewritten = String::with_capacity(query.len());
     let mut rest = query;
     // Whether the next parenthesized list contains label names.
-    let mut groups = false;
+    let mut follows_grouping = false;
+
     while let Some(first) = rest.chars().next() {
         let end = match first {
             '"' | '\'' | '`' => text_end(rest)?,
             '#' => rest.find('\n').unwrap_or(rest.len()),
             '{' => {
                 let end = braces_end(rest)?;
-                made.push_str(&selector(&rest[1..end - 1], matchers)?);
+                rewritten.push_str(&build_selector(&rest[1..end - 1], matchers)?);
                 rest = &rest[end..];
                 continue;
             }
             '[' => rest.find(']').ok_or("unclosed bracket in the query")? + 1,
-            '(' if groups => rest.find(')').ok_or("unclosed parenthesis in the query")? + 1,
+            '(' if follows_grouping => {
+                rest.find(')').ok_or("unclosed parenthesis in the query")? + 1
+            }
             digit if digit.is_ascii_digit() => word_end(rest, |it| it == '.'),
             letter if letter.is_ascii_alphabetic() || matches!(letter, '_' | ':') => {
                 let end = word_end(rest, |_| false);
-                let (word, behind) = rest.split_at(end);
-                made.push_str(word);
+                let (word, remainder) = rest.split_at(end);
+                rewritten.push_str(word);
                 let lower = word.to_ascii_lowercase();
-                groups = GROUPINGS.contains(&lower.as_str());
-                if language == QueryLanguage::PromQl && is_metric(&lower, behind) {
-                    made.push_str(&selector("", matchers)?);
+                follows_grouping = GROUPINGS.contains(&lower.as_str());
+                if language == QueryLanguage::PromQl && is_metric(&lower, remainder) {
+                    rewritten.push_str(&build_selector("", matchers)?);
                 }
-                rest = behind;
+                rest = remainder;
                 continue;
             }
             other => other.len_utf8(),
         };
-        groups &= first.is_whitespace();
-        made.push_str(&rest[..end]);
+
+        follows_grouping &= first.is_whitespace();
+        rewritten.push_str(&rest[..end]);
         rest = &rest[end..];
     }
-    Ok(made)
+    Ok(rewritten)
 }
 
 /// Whether `word` is a bare metric name, given the text that follows it.
-fn is_metric(word: &str, behind: &str) -> bool {
-    let behind = behind.trim_start();
-    let next = &behind[..word_end(behind, |_| false)];
+fn is_metric(word: &str, remainder: &str) -> bool {
+    let remainder = remainder.trim_start();
+    let next = &remainder[..word_end(remainder, |_| false)];
     let is_aggregation = matches!(next.to_ascii_lowercase().as_str(), "by" | "without");
     !(KEYWORDS.contains(&word)
         || word == "without"
-        || behind.starts_with('(')
-        || behind.starts_with('{')
+        || remainder.starts_with('(')
+        || remainder.starts_with('{')
         || is_aggregation)
 }
 
@@ -141,7 +145,7 @@ fn braces_end(text: &str) -> Result<usize, ComponentError> {
 }
 
 /// Builds a selector from the existing matchers in `inside` and the added ones.
-fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, ComponentError> {
+fn build_selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, ComponentError> {
     let mut conditions = Vec::new();
     let mut rest = inside;
     loop {
@@ -152,10 +156,10 @@ fn selector(inside: &str, matchers: &[LabelMatcher]) -> Result<String, Component
         if !condition.is_empty() && !is_replaced {
             conditions.push(condition.to_owned());
         }
-        let Some(behind) = rest.get(end + 1..) else {
+        let Some(remainder) = rest.get(end + 1..) else {
             break;
         };
-        rest = behind;
+        rest = remainder;
     }
     conditions.extend(matchers.iter().map(|matcher| {
         let value = matcher.value.replace('\\', "\\\\").replace('"', "\\\"");
@@ -186,14 +190,14 @@ fn condition_end(text: &str) -> Result<usize, ComponentError> {
 mod tests {
     use super::*;
 
-    fn with(query: &str, language: QueryLanguage) -> Result<String, ComponentError> {
+    fn with_matcher(query: &str, language: QueryLanguage) -> Result<String, ComponentError> {
         let matcher = LabelMatcher {
             name: "c".to_owned(),
             operator: "=~".to_owned(),
             value: "a\"|b".to_owned(),
         };
-        let made = add_matchers(query, &[matcher], language)?;
-        Ok(made.replace("c=~\"a\\\"|b\"", "+"))
+        let rewritten = add_matchers(query, &[matcher], language)?;
+        Ok(rewritten.replace("c=~\"a\\\"|b\"", "+"))
     }
 
     #[test]
@@ -222,10 +226,14 @@ mod tests {
             ("a:b:c # d\n+ time()", "a:b:c{+} # d\n+ time()"),
             ("a @ end() + b @ 160e1", "a{+} @ end() + b{+} @ 160e1"),
         ] {
-            assert_eq!(with(query, QueryLanguage::PromQl).unwrap(), expected);
+            assert_eq!(
+                with_matcher(query, QueryLanguage::PromQl).unwrap(),
+                expected
+            );
         }
+
         for query in ["a{", "a{b=\"", "a[5m", "sum by (a"] {
-            with(query, QueryLanguage::PromQl).unwrap_err();
+            with_matcher(query, QueryLanguage::PromQl).unwrap_err();
         }
     }
 
@@ -238,7 +246,7 @@ mod tests {
             ),
             ("count_over_time({c=\"1\"}[5m])", "count_over_time({+}[5m])"),
         ] {
-            assert_eq!(with(query, QueryLanguage::LogQl).unwrap(), expected);
+            assert_eq!(with_matcher(query, QueryLanguage::LogQl).unwrap(), expected);
         }
     }
 }

@@ -22,8 +22,8 @@ const DOCKER_PART: usize = 16 << 10;
 
 /// Whether a raw runtime log line is partial, that is, continued by a later line.
 pub(super) fn is_part(line: &str) -> bool {
-    cri(line).is_some_and(|(.., is_part, _)| is_part)
-        || (line.len() > DOCKER_PART && docker(line).is_some_and(|line| line.is_part()))
+    parse_cri_line(line).is_some_and(|(.., is_part, _)| is_part)
+        || (line.len() > DOCKER_PART && parse_docker_line(line).is_some_and(|line| line.is_part()))
 }
 
 // === docker ===
@@ -49,7 +49,7 @@ impl DockerLine {
     }
 }
 
-fn docker(line: &str) -> Option<DockerLine> {
+fn parse_docker_line(line: &str) -> Option<DockerLine> {
     serde_json::from_str(&protos::lenient::replace_lone_surrogates(line)).ok()
 }
 
@@ -64,19 +64,18 @@ impl PipelineStage for DockerDecoder {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.0);
         for mut line in lines {
-            let Some(found) = docker(&line.entry.line) else {
+            let Some(parsed) = parse_docker_line(&line.entry.line) else {
                 out.push(line);
                 continue;
             };
-            let is_part = found.is_part();
-            let Some(log) = found.log.filter(|log| !log.is_empty()) else {
+            let is_part = parsed.is_part();
+            let Some(log) = parsed.log.filter(|log| !log.is_empty()) else {
                 out.push(line);
                 continue;
             };
-            let (stream, time) = (
-                found.stream.unwrap_or_default(),
-                found.time.unwrap_or_default(),
-            );
+
+            let stream = parsed.stream.unwrap_or_default();
+            let time = parsed.time.unwrap_or_default();
             if let Some(time) = time::parse_rfc3339(&time) {
                 line.entry.timestamp_nanoseconds = time;
             }
@@ -85,6 +84,7 @@ impl PipelineStage for DockerDecoder {
             line.extracted.set_text("stream", stream);
             line.extracted.set_text("timestamp", time);
             line.entry.line = log;
+
             if is_part || blocks.has(&line.labels) {
                 blocks.lead(&line);
                 blocks.add(&line, "", &line.entry.line, PART_WAIT);
@@ -95,6 +95,7 @@ impl PipelineStage for DockerDecoder {
                 out.push(line);
             }
         }
+
         out.extend(blocks.due());
         out
     }
@@ -158,7 +159,7 @@ impl CriStage {
 }
 
 /// Splits a CRI line into timestamp, stream, partial flag and content.
-fn cri(line: &str) -> Option<(&str, &str, bool, &str)> {
+fn parse_cri_line(line: &str) -> Option<(&str, &str, bool, &str)> {
     let end = line.find(char::is_whitespace).unwrap_or(0);
     let (time, rest) = line.split_at(end);
     let rest = rest.strip_prefix(' ')?;
@@ -177,15 +178,17 @@ fn cri(line: &str) -> Option<(&str, &str, bool, &str)> {
 impl PipelineStage for CriDecoder {
     fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
-        let (mut flushed, mut truncated) = (0, 0);
+        let mut flushed = 0;
+        let mut truncated = 0;
         let mut blocks = pass.blocks(self.number);
         for mut line in lines {
             let text = std::mem::take(&mut line.entry.line);
-            let Some((stamp, stream, is_part, content)) = cri(&text) else {
+            let Some((stamp, stream, is_part, content)) = parse_cri_line(&text) else {
                 line.entry.line = text;
                 out.push(line);
                 continue;
             };
+
             let values = &mut line.extracted;
             values.set_text("flags", if is_part { "P" } else { "F" });
             values.set_text("stream", stream);
@@ -195,6 +198,7 @@ impl PipelineStage for CriDecoder {
                 line.entry.timestamp_nanoseconds = time;
             }
             line.set_label("stream", stream);
+
             let labels: &Arc<Labels> = &line.labels;
             let is_streaming = blocks.has(labels);
             if !is_part && !is_streaming {
@@ -202,11 +206,13 @@ impl PipelineStage for CriDecoder {
                 out.push(line);
                 continue;
             }
+
             if !is_streaming && blocks.len() >= self.lines_max {
                 let ended = blocks.end_all();
                 flushed += ended.len() as u64;
                 out.extend(ended);
             }
+
             blocks.lead(&line);
             if let (Some((text, _)), Some(limit)) =
                 (blocks.add(&line, "", content, PART_WAIT), self.bytes_max)
@@ -219,6 +225,7 @@ impl PipelineStage for CriDecoder {
                 out.extend(blocks.end(labels));
             }
         }
+
         out.extend(blocks.due());
         pass.effects.add(&self.flushed, flushed);
         pass.effects.add(&self.truncated, truncated);

@@ -9,7 +9,7 @@ use syntax::ByteSize;
 
 use super::{
     line::PipelineLine,
-    stage::{DropReason, LineStage, StageBuilder, pattern},
+    stage::{DropReason, LineStage, StageBuilder, compile_regex},
 };
 
 /// Drops entries that meet all of the configured conditions.
@@ -80,7 +80,7 @@ impl DropStage {
                 let exact = format!("^{}$", regex::escape(value));
                 Ok(Some(Regex::new(&exact)?))
             }
-            (expression, _) => pattern(expression).map(Some),
+            (expression, _) => compile_regex(expression).map(Some),
         }
     }
 
@@ -97,10 +97,12 @@ impl DropStage {
             },
             longer_than: self.longer_than.map(|size| size.0).filter(|size| *size > 0),
             older_than: Some(self.older_than).filter(|age| !age.is_zero()),
-            reason: builder.drops.of(match self.drop_counter_reason.as_str() {
-                "" => "drop_stage",
-                reason => reason,
-            }),
+            reason: builder
+                .drops
+                .for_reason(match self.drop_counter_reason.as_str() {
+                    "" => "drop_stage",
+                    reason => reason,
+                }),
         })
     }
 }
@@ -130,6 +132,7 @@ impl DropFilter {
                 return false;
             }
         }
+
         match (&self.regex, self.sources.is_empty()) {
             (None, true) => true,
             (None, false) => {
@@ -176,7 +179,7 @@ impl SamplingStage {
     pub(super) fn build(&self, builder: &StageBuilder) -> SamplingFilter {
         SamplingFilter {
             rate: self.rate,
-            reason: builder.drops.of(&self.drop_counter_reason),
+            reason: builder.drops.for_reason(&self.drop_counter_reason),
         }
     }
 }

@@ -54,7 +54,7 @@ impl SplitJsonStage {
 }
 
 /// Returns the elements of a JSON array with their original formatting.
-fn items(text: &str) -> Option<Vec<String>> {
+fn raw_array_items(text: &str) -> Option<Vec<String>> {
     let trim = |text| str::trim_start_matches(text, [' ', '\t', '\r', '\n']);
     let mut rest = trim(trim(text).strip_prefix('[')?);
     let mut items = Vec::new();
@@ -86,7 +86,7 @@ impl PipelineStage for SplitJsonStage {
                     return None;
                 }
                 pass.added_bytes += bytes;
-                items(&text)
+                raw_array_items(&text)
             });
             let Some(items) = items else {
                 out.push(line);

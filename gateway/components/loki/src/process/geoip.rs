@@ -9,7 +9,7 @@ use support::ArgumentError;
 
 use super::{
     jmespath::JmesPath,
-    json::simple,
+    json::to_extracted_value,
     line::{ExtractedValue, ExtractedValues, PipelineLine},
     stage::LineStage,
 };
@@ -56,56 +56,76 @@ pub(super) enum DatabaseType {
 /// The name of an extracted value and its path in a database record.
 type Field = (&'static str, &'static [PathElement<'static>]);
 
-const fn at(name: &'static str) -> PathElement<'static> {
+const fn path_key(name: &'static str) -> PathElement<'static> {
     PathElement::Key(name)
 }
 
 const COUNTRY: &[Field] = &[
     (
         "geoip_country_name",
-        &[at("country"), at("names"), at("en")],
+        &[path_key("country"), path_key("names"), path_key("en")],
     ),
-    ("geoip_country_code", &[at("country"), at("iso_code")]),
+    (
+        "geoip_country_code",
+        &[path_key("country"), path_key("iso_code")],
+    ),
     (
         "geoip_continent_name",
-        &[at("continent"), at("names"), at("en")],
+        &[path_key("continent"), path_key("names"), path_key("en")],
     ),
-    ("geoip_continent_code", &[at("continent"), at("code")]),
+    (
+        "geoip_continent_code",
+        &[path_key("continent"), path_key("code")],
+    ),
 ];
 
 /// The most specific subdivision comes last.
 const SUBDIVISION: PathElement<'static> = PathElement::IndexFromEnd(0);
 
 const CITY: &[Field] = &[
-    ("geoip_city_name", &[at("city"), at("names"), at("en")]),
-    ("geoip_postal_code", &[at("postal"), at("code")]),
-    ("geoip_timezone", &[at("location"), at("time_zone")]),
+    (
+        "geoip_city_name",
+        &[path_key("city"), path_key("names"), path_key("en")],
+    ),
+    ("geoip_postal_code", &[path_key("postal"), path_key("code")]),
+    (
+        "geoip_timezone",
+        &[path_key("location"), path_key("time_zone")],
+    ),
     (
         "geoip_subdivision_name",
-        &[at("subdivisions"), SUBDIVISION, at("names"), at("en")],
+        &[
+            path_key("subdivisions"),
+            SUBDIVISION,
+            path_key("names"),
+            path_key("en"),
+        ],
     ),
     (
         "geoip_subdivision_code",
-        &[at("subdivisions"), SUBDIVISION, at("iso_code")],
+        &[path_key("subdivisions"), SUBDIVISION, path_key("iso_code")],
     ),
 ];
 
 const COORDINATES: [Field; 2] = [
-    ("geoip_location_latitude", &[at("location"), at("latitude")]),
+    (
+        "geoip_location_latitude",
+        &[path_key("location"), path_key("latitude")],
+    ),
     (
         "geoip_location_longitude",
-        &[at("location"), at("longitude")],
+        &[path_key("location"), path_key("longitude")],
     ),
 ];
 
 const NUMBER: Field = (
     "geoip_autonomous_system_number",
-    &[at("autonomous_system_number")],
+    &[path_key("autonomous_system_number")],
 );
 
 const ORGANIZATION: &[Field] = &[(
     "geoip_autonomous_system_organization",
-    &[at("autonomous_system_organization")],
+    &[path_key("autonomous_system_organization")],
 )];
 
 /// `stage.geoip`, with its database loaded.
@@ -165,25 +185,25 @@ impl LineStage for GeoIpLookup {
 
 impl GeoIpLookup {
     fn lookup(&self, address: IpAddr, values: &mut ExtractedValues) -> Result<(), MaxMindDbError> {
-        let found = self.database.lookup(address)?;
+        let entry = self.database.lookup(address)?;
         match self.kind {
             None => {}
-            Some(DatabaseType::Country) => lookup_strings(&found, COUNTRY, values)?,
+            Some(DatabaseType::Country) => lookup_strings(&entry, COUNTRY, values)?,
             Some(DatabaseType::City) => {
-                lookup_strings(&found, COUNTRY, values)?;
-                lookup_strings(&found, CITY, values)?;
-                let [latitude, longitude] = COORDINATES.map(|(_, path)| number(&found, path));
-                let place = [latitude?, longitude?];
-                if place.iter().any(|degrees| *degrees != 0.0) {
-                    for ((name, _), degrees) in COORDINATES.iter().zip(place) {
+                lookup_strings(&entry, COUNTRY, values)?;
+                lookup_strings(&entry, CITY, values)?;
+                let [latitude, longitude] = COORDINATES.map(|(_, path)| read_number(&entry, path));
+                let coordinates = [latitude?, longitude?];
+                if coordinates.iter().any(|degrees| *degrees != 0.0) {
+                    for ((name, _), degrees) in COORDINATES.iter().zip(coordinates) {
                         values.set(name, ExtractedValue::Number(degrees));
                     }
                 }
             }
             Some(DatabaseType::Asn) => {
-                lookup_strings(&found, ORGANIZATION, values)?;
+                lookup_strings(&entry, ORGANIZATION, values)?;
                 let (name, path) = NUMBER;
-                let system = found
+                let system = entry
                     .decode_path::<u32>(path)?
                     .filter(|system| *system != 0);
                 if let Some(system) = system {
@@ -191,13 +211,14 @@ impl GeoIpLookup {
                 }
             }
         }
+
         if !self.custom.is_empty()
-            && let Some(record) = found.decode::<Json>()?
+            && let Some(record) = entry.decode::<Json>()?
         {
             for (name, path) in &self.custom {
                 match path.search(&record) {
                     None | Some(Json::Null) => {}
-                    Some(value) => values.set(name, simple(&value)),
+                    Some(value) => values.set(name, to_extracted_value(&value)),
                 }
             }
         }
@@ -221,7 +242,7 @@ fn lookup_strings(
     Ok(())
 }
 
-fn number(record: &Record<'_>, path: &[PathElement<'_>]) -> Result<f64, MaxMindDbError> {
+fn read_number(record: &Record<'_>, path: &[PathElement<'_>]) -> Result<f64, MaxMindDbError> {
     record
         .decode_path::<f64>(path)
         .map(Option::unwrap_or_default)
@@ -235,11 +256,12 @@ mod tests {
     use super::*;
 
     /// Encodes a value in the MaxMind DB format.
-    fn encode(value: &Json, out: &mut Vec<u8>) {
+    fn encode_value(value: &Json, out: &mut Vec<u8>) {
         let mut begin = |kind: u8, size: usize| match size {
             0..29 => out.push(kind << 5 | size as u8),
             _ => out.extend([kind << 5 | 29, (size - 29) as u8]),
         };
+
         match value {
             Json::String(text) => {
                 begin(2, text.len());
@@ -256,13 +278,13 @@ mod tests {
             Json::Array(items) => {
                 begin(0, items.len());
                 out.push(4);
-                items.iter().for_each(|item| encode(item, out));
+                items.iter().for_each(|item| encode_value(item, out));
             }
             Json::Object(members) => {
                 begin(7, members.len());
                 for (name, member) in members {
-                    encode(&name.as_str().into(), out);
-                    encode(member, out);
+                    encode_value(&name.as_str().into(), out);
+                    encode_value(member, out);
                 }
             }
             other => panic!("cannot encode {other}"),
@@ -270,7 +292,7 @@ mod tests {
     }
 
     /// Builds a database that contains only 1.2.3.0/24.
-    fn database(record: &Json) -> Vec<u8> {
+    fn build_database(record: &Json) -> Vec<u8> {
         const NODES: u32 = 24;
         let mut bytes = Vec::new();
         for node in 0..NODES {
@@ -285,9 +307,11 @@ mod tests {
                 bytes.extend(&to.to_be_bytes()[1..]);
             }
         }
+
         bytes.extend([0; 16]);
-        encode(record, &mut bytes);
+        encode_value(record, &mut bytes);
         bytes.extend(b"\xab\xcd\xefMaxMind.com");
+
         // Each metadata field has its own integer width.
         let numbers: [(&str, u8, u64); 6] = [
             ("node_count", 4, NODES.into()),
@@ -299,7 +323,7 @@ mod tests {
         ];
         bytes.push(7 << 5 | 9);
         for (name, size, number) in numbers {
-            encode(&name.into(), &mut bytes);
+            encode_value(&name.into(), &mut bytes);
             match size {
                 2 => bytes.push(5 << 5 | size),
                 4 => bytes.push(6 << 5 | size),
@@ -312,16 +336,16 @@ mod tests {
             ("languages", json!(["en"])),
             ("description", json!({})),
         ] {
-            encode(&name.into(), &mut bytes);
-            encode(&value, &mut bytes);
+            encode_value(&name.into(), &mut bytes);
+            encode_value(&value, &mut bytes);
         }
         bytes
     }
 
     /// Returns the values that the stage extracts for an address.
-    fn lookup(record: &Json, arguments: &str, address: &str) -> String {
+    fn lookup_values(record: &Json, arguments: &str, address: &str) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), database(record)).unwrap();
+        std::fs::write(file.path(), build_database(record)).unwrap();
         let path = file.path().display();
         let text = format!("db = \"{path}\"\nsource = \"ip\"\n{arguments}");
         let stage = decode::<GeoIpStage>(&text).unwrap().build().unwrap();
@@ -344,6 +368,7 @@ mod tests {
             "autonomous_system_number": 64500, "autonomous_system_organization": "Net",
             "ours": {"department": "shop", "floors": [1, 2]},
         });
+
         for (arguments, expected) in [
             (
                 "db_type = \"city\"",
@@ -364,9 +389,9 @@ mod tests {
                 "f=[1,2] team=shop",
             ),
         ] {
-            assert_eq!(lookup(&record, arguments, "1.2.3.4"), expected);
+            assert_eq!(lookup_values(&record, arguments, "1.2.3.4"), expected);
             for other in ["1.2.4.4", "::1", "nonsense"] {
-                assert_eq!(lookup(&record, arguments, other), "", "{other}");
+                assert_eq!(lookup_values(&record, arguments, other), "", "{other}");
             }
         }
     }

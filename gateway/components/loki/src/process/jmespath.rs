@@ -80,7 +80,7 @@ impl JmesPath {
     /// # Errors
     /// Fails on a syntax error.
     pub(super) fn new(text: &str) -> Result<Self, PathError> {
-        let tokens = tokens(text).map_err(|error| PathError::Syntax {
+        let tokens = tokenize(text).map_err(|error| PathError::Syntax {
             expression: text.to_owned(),
             reason: error,
         })?;
@@ -148,9 +148,10 @@ impl JmesPath {
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<JmesPathToken>, String> {
+fn tokenize(text: &str) -> Result<Vec<JmesPathToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
+
     while let Some(first) = rest.chars().next() {
         let length = match first {
             'a'..='z' | 'A'..='Z' | '_' => {
@@ -169,7 +170,8 @@ fn tokens(text: &str) -> Result<Vec<JmesPathToken>, String> {
                 digits + 1
             }
             '"' | '\'' | '`' => {
-                let end = closing(rest, first).ok_or("unterminated quote in the expression")?;
+                let end = find_closing_quote(rest, first)
+                    .ok_or("unterminated quote in the expression")?;
                 let inner = &rest[1..end];
                 tokens.push(match first {
                     '"' => {
@@ -193,6 +195,7 @@ fn tokens(text: &str) -> Result<Vec<JmesPathToken>, String> {
                 sign.len()
             }
         };
+
         rest = rest[length..].trim_start();
     }
     Ok(tokens)
@@ -203,7 +206,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// Finds the quote that closes the one at the start of `text`.
-fn closing(text: &str, quote: char) -> Option<usize> {
+fn find_closing_quote(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     text.char_indices().skip(1).find_map(|(at, character)| {
         let ends = character == quote && !escaped;
@@ -343,6 +346,7 @@ impl JmesPathParser {
             let right = Box::new(self.expression(binding_power)?);
             return Ok(JmesPathNode::Compute(sign, left, right));
         }
+
         match token {
             JmesPathToken::Sign("|") => Ok(JmesPathNode::Then(left, Box::new(self.expression(1)?))),
             JmesPathToken::Sign("||") => Ok(JmesPathNode::Or(left, Box::new(self.expression(2)?))),
@@ -434,7 +438,8 @@ impl JmesPathParser {
                 break;
             }
         }
-        let name = functions::find(name, arguments.len()).map_err(|error| error.to_string())?;
+        let name =
+            functions::find_function(name, arguments.len()).map_err(|error| error.to_string())?;
         Ok(JmesPathNode::Call(name, arguments))
     }
 
@@ -482,19 +487,19 @@ impl JmesPathNode {
             Self::Member(name) => data.get(name).cloned().unwrap_or_default(),
             Self::Index(index) => {
                 let items = data.as_array().map(Vec::as_slice).unwrap_or_default();
-                let at = position(*index, items.len());
+                let at = resolve_index(*index, items.len());
                 at.and_then(|at| items.get(at)).cloned().unwrap_or_default()
             }
-            Self::Slice(start, end, step) => slice(data, *start, *end, *step),
+            Self::Slice(start, end, step) => slice_value(data, *start, *end, *step),
             Self::Then(left, right) => right.eval(&left.eval(data)?)?,
             Self::Each(left, right) => match left.eval(data)? {
-                Json::Array(items) => project(items.iter(), right)?,
+                Json::Array(items) => project_items(items.iter(), right)?,
                 // A string slice is a single value, not a projection over characters.
                 text @ Json::String(_) if left.is_sliced() => right.eval(&text)?,
                 _ => Json::Null,
             },
             Self::Values(left, right) => match left.eval(data)? {
-                Json::Object(members) => project(members.values(), right)?,
+                Json::Object(members) => project_items(members.values(), right)?,
                 _ => Json::Null,
             },
             Self::Flatten(left) => match left.eval(data)? {
@@ -509,13 +514,13 @@ impl JmesPathNode {
             },
             Self::Filter(left, condition, right) => match left.eval(data)? {
                 Json::Array(items) => {
-                    let mut kept = Vec::new();
+                    let mut matching = Vec::new();
                     for item in &items {
                         if is_true(&condition.eval(item)?) {
-                            kept.push(item);
+                            matching.push(item);
                         }
                     }
-                    project(kept.into_iter(), right)?
+                    project_items(matching.into_iter(), right)?
                 }
                 _ => Json::Null,
             },
@@ -529,10 +534,10 @@ impl JmesPathNode {
             },
             Self::Not(inner) => Json::Bool(!is_true(&inner.eval(data)?)),
             Self::Compare(sign, left, right) => {
-                compare(sign, &left.eval(data)?, &right.eval(data)?)
+                compare_values(sign, &left.eval(data)?, &right.eval(data)?)
             }
             Self::Compute(sign, left, right) => {
-                compute(sign, &left.eval(data)?, &right.eval(data)?)
+                apply_arithmetic(sign, &left.eval(data)?, &right.eval(data)?)
             }
             Self::List(_) | Self::Object(_) if data.is_null() => Json::Null,
             Self::List(nodes) => {
@@ -549,7 +554,7 @@ impl JmesPathNode {
                     Self::By(inner) => Some(FunctionArgument::By(inner)),
                     node => node.eval(data).map(FunctionArgument::Value),
                 });
-                functions::call(name, &arguments.collect::<Option<Vec<_>>>()?)?
+                functions::call_function(name, &arguments.collect::<Option<Vec<_>>>()?)?
             }
             // Valid only as a function argument.
             Self::By(_) => return None,
@@ -557,14 +562,14 @@ impl JmesPathNode {
     }
 }
 
-fn project<'d>(items: impl Iterator<Item = &'d Json>, right: &JmesPathNode) -> Option<Json> {
+fn project_items<'d>(items: impl Iterator<Item = &'d Json>, right: &JmesPathNode) -> Option<Json> {
     let found = items.map(|item| right.eval(item));
     let found = found.filter(|found| found.as_ref().is_none_or(|found| !found.is_null()));
     found.collect::<Option<_>>().map(Json::Array)
 }
 
 /// Resolves an index, which counts from the end if it is negative.
-fn position(index: i64, length: usize) -> Option<usize> {
+fn resolve_index(index: i64, length: usize) -> Option<usize> {
     match usize::try_from(index) {
         Ok(at) => Some(at),
         Err(_) => length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?),
@@ -572,18 +577,22 @@ fn position(index: i64, length: usize) -> Option<usize> {
 }
 
 /// Slices a list or a string.
-fn slice(data: &Json, start: Option<i64>, end: Option<i64>, step: i64) -> Json {
+fn slice_value(data: &Json, start: Option<i64>, end: Option<i64>, step: i64) -> Json {
     match data {
-        Json::Array(items) => Json::Array(part(items, start, end, step)),
+        Json::Array(items) => Json::Array(slice_items(items, start, end, step)),
         Json::String(text) => {
             let characters: Vec<char> = text.chars().collect();
-            Json::String(part(&characters, start, end, step).into_iter().collect())
+            Json::String(
+                slice_items(&characters, start, end, step)
+                    .into_iter()
+                    .collect(),
+            )
         }
         _ => Json::Null,
     }
 }
 
-fn part<T: Clone>(items: &[T], start: Option<i64>, end: Option<i64>, step: i64) -> Vec<T> {
+fn slice_items<T: Clone>(items: &[T], start: Option<i64>, end: Option<i64>, step: i64) -> Vec<T> {
     let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
     let (low, high) = if step > 0 {
         (0, length)
@@ -596,15 +605,17 @@ fn part<T: Clone>(items: &[T], start: Option<i64>, end: Option<i64>, step: i64) 
         Some(index) => index.clamp(low, high),
     };
     let (first, last) = if step > 0 { (low, high) } else { (high, low) };
-    let (mut at, end) = (bound(start, first), bound(end, last));
-    let mut kept = Vec::new();
+    let mut at = bound(start, first);
+    let end = bound(end, last);
+
+    let mut sliced = Vec::new();
     while (step > 0 && at < end) || (step < 0 && at > end) {
         if let Some(item) = usize::try_from(at).ok().and_then(|at| items.get(at)) {
-            kept.push(item.clone());
+            sliced.push(item.clone());
         }
         at = at.saturating_add(step);
     }
-    kept
+    sliced
 }
 
 fn is_true(json: &Json) -> bool {
@@ -625,7 +636,7 @@ fn is_equal(left: &Json, right: &Json) -> bool {
     }
 }
 
-fn compare(sign: &str, left: &Json, right: &Json) -> Json {
+fn compare_values(sign: &str, left: &Json, right: &Json) -> Json {
     let numbers = (left.as_f64(), right.as_f64());
     let equal = is_equal(left, right);
     let (Some(one), Some(other)) = numbers else {
@@ -646,7 +657,7 @@ fn compare(sign: &str, left: &Json, right: &Json) -> Json {
 }
 
 /// Returns null unless both operands are numbers.
-fn compute(sign: &str, left: &Json, right: &Json) -> Json {
+fn apply_arithmetic(sign: &str, left: &Json, right: &Json) -> Json {
     let (Some(left), Some(right)) = (left.as_f64(), right.as_f64()) else {
         return Json::Null;
     };
@@ -671,6 +682,7 @@ mod tests {
                 "l": [{"k": 1, "v": "one"}, {"k": 2, "v": "two"}]}"#,
         )
         .unwrap();
+
         for (expression, expected) in [
             ("a.b[0]", "1"),
             ("a.b[1].c", "\"x\""),
@@ -710,6 +722,7 @@ mod tests {
                 "l": [{"k": "b", "v": 2}, {"k": "a", "v": 1}, {"k": "b", "v": 2, "z": 0}], "e": []}"#,
         )
         .unwrap();
+
         for (expression, expected) in [
             ("abs(n[1])", "1.5"),
             ("[ceil(n[1]), floor(n[1])]", "[-1.0,-2.0]"),
@@ -785,6 +798,7 @@ mod tests {
                 "{expression}"
             );
         }
+
         for expression in [
             "abs(s)",
             "sort(l)",

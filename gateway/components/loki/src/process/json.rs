@@ -11,7 +11,7 @@ use support::ArgumentError;
 use super::{
     jmespath::JmesPath,
     line::{ExtractedValue, PipelineLine},
-    stage::{LineStage, pattern},
+    stage::{LineStage, compile_regex},
 };
 
 /// Extracts values from JSON.
@@ -49,7 +49,7 @@ impl JsonStage {
         if self.source.as_deref() == Some("") {
             return Err(ArgumentError::new("source", "must not be empty"));
         }
-        pattern(&self.regex).map_err(|error| ArgumentError::new("regex", error))?;
+        compile_regex(&self.regex).map_err(|error| ArgumentError::new("regex", error))?;
         self.build()
             .map(drop)
             .map_err(|error| ArgumentError::new("expressions", error))
@@ -67,7 +67,7 @@ impl JsonStage {
             expressions: JmesPath::named(&self.expressions)?,
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern(regex)?),
+                regex => Some(compile_regex(regex)?),
             },
             source: self.source.clone(),
         })
@@ -93,13 +93,13 @@ impl LineStage for JsonExtractor {
         };
         for (name, path) in &self.expressions {
             if let Some(found) = path.search(&data) {
-                line.extracted.set(name, simple(&found));
+                line.extracted.set(name, to_extracted_value(&found));
             }
         }
         if let (Some(regex), Json::Object(object)) = (&self.regex, &data) {
             for (name, value) in object {
                 if regex.is_match(name) {
-                    line.extracted.set(name, simple(value));
+                    line.extracted.set(name, to_extracted_value(value));
                 }
             }
         }
@@ -108,7 +108,7 @@ impl LineStage for JsonExtractor {
 }
 
 /// Converts JSON to an extracted value. Arrays and objects become JSON strings.
-pub(super) fn simple(json: &Json) -> ExtractedValue {
+pub(super) fn to_extracted_value(json: &Json) -> ExtractedValue {
     match json {
         Json::Null => ExtractedValue::Null,
         Json::Bool(bool) => ExtractedValue::Bool(*bool),

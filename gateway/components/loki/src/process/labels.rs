@@ -92,7 +92,7 @@ fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
 }
 
 /// Returns (target, source) name pairs. A missing source defaults to the target.
-pub(super) fn renamed(values: &BTreeMap<String, Option<String>>) -> Vec<(String, String)> {
+pub(super) fn name_pairs(values: &BTreeMap<String, Option<String>>) -> Vec<(String, String)> {
     let pairs = values.iter().map(|(name, source)| {
         let source = source.clone().filter(|source| !source.is_empty());
         (name.clone(), source.unwrap_or_else(|| name.clone()))
@@ -165,7 +165,7 @@ impl LabelKeepStage {
 
 impl LineStage for LabelKeepStage {
     fn apply(&self, line: &mut PipelineLine) -> bool {
-        line.retain_labels(|name| self.values.iter().any(|kept| kept == name));
+        line.retain_labels(|name| self.values.iter().any(|allowed| allowed == name));
         true
     }
 }

@@ -85,7 +85,7 @@ impl LimitStage {
             label: label.map(|name| (name.clone(), Arc::new(builder.drops.by_label(name)))),
             labels_max: labels.max(LABELS_MIN),
             buckets: Mutex::default(),
-            reason: builder.drops.of("ratelimit_drop_stage"),
+            reason: builder.drops.for_reason("ratelimit_drop_stage"),
         })
     }
 }
@@ -226,7 +226,8 @@ impl BlockingLimit {
 
 impl PipelineStage for Arc<BlockingLimit> {
     fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
-        let (limit, passed) = (self.clone(), lines.len());
+        let limit = self.clone();
+        let passed = lines.len();
         pass.effects.then(move || limit.pass(passed));
         lines
     }
@@ -246,6 +247,7 @@ mod tests {
             rate,
             bucket: Mutex::new(rate.full()),
         };
+
         let began = Instant::now();
         let mut passed = 0;
         while began.elapsed() < Duration::from_secs(60) {
@@ -254,6 +256,7 @@ mod tests {
             passed += 20;
         }
         assert!((600..=640).contains(&passed), "{passed}");
+
         limit.pass(1000);
         let refusal = limit.open().await.unwrap_err();
         let RefusalKind::Throttled { retry_after } = refusal.kind else {
@@ -265,6 +268,7 @@ mod tests {
         );
         sleep(retry_after).await;
         limit.open().await.unwrap();
+
         let rate = LineRate {
             lines_per_second: 1e-18,
             burst: 1.0,

@@ -60,7 +60,7 @@ pub(super) struct ExtractedValues {
 impl PipelineLine {
     /// Converts a stream's entries to lines numbered from `origin`. The stream's labels are the
     /// initial extracted values.
-    pub(super) fn of<'s>(
+    pub(super) fn from_stream<'s>(
         stream: &'s LokiStream,
         sets: &Rc<LabelSets>,
         origin: usize,
@@ -69,7 +69,8 @@ impl PipelineLine {
         let values = labels.iter();
         let values =
             values.map(|(name, value)| (name.to_owned(), ExtractedValue::Text(value.to_owned())));
-        let (shared, sets): (Arc<[_]>, _) = (values.collect(), sets.clone());
+        let shared: Arc<[_]> = values.collect();
+        let sets = sets.clone();
         (origin..)
             .zip(&stream.entries)
             .map(move |(origin, entry)| Self {

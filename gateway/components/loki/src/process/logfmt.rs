@@ -10,7 +10,7 @@ use engine::graph::ComponentError;
 
 use super::{
     line::PipelineLine,
-    stage::{LineStage, pattern},
+    stage::{LineStage, compile_regex},
 };
 
 /// Extracts values from logfmt `key=value` pairs.
@@ -56,7 +56,7 @@ impl LogfmtStage {
             names: names.collect(),
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern(regex)?),
+                regex => Some(compile_regex(regex)?),
             },
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
         })

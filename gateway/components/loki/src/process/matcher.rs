@@ -12,7 +12,7 @@ use super::{
     super::labels::LabelTokenizer,
     StageBlock, StagePipeline,
     line::PipelineLine,
-    stage::{DropReason, PipelinePass, PipelineStage, StageBuilder, pattern},
+    stage::{DropReason, PipelinePass, PipelineStage, StageBuilder, compile_regex},
 };
 
 /// Applies nested stages to, or drops, entries that match a selector.
@@ -91,14 +91,15 @@ impl MatchStage {
                 MatchAction::Keep => Some(StagePipeline::new(&self.stages, builder)?),
                 MatchAction::Drop => None,
             },
-            reason: builder.drops.of(reason),
+            reason: builder.drops.for_reason(reason),
         })
     }
 }
 
 impl PipelineStage for ConditionalPipeline {
     fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
-        let (mut picked, mut others) = (Vec::new(), Vec::new());
+        let mut picked = Vec::new();
+        let mut others = Vec::new();
         for line in lines {
             if self.selector.matches(&line.labels, &line.entry.line) {
                 picked.push(line)
@@ -158,38 +159,44 @@ impl LogSelector {
         reader.expect("{")?;
         while !reader.consume("}") {
             let name = reader.name().ok_or("expected a label name")?.to_owned();
-            let signs = ["=~", "!~", "!=", "="];
-            let sign = signs.into_iter().find(|sign| reader.consume(sign));
-            let sign = sign.ok_or("expected =, !=, =~ or !~")?;
+            let operators = ["=~", "!~", "!=", "="];
+            let operator = operators
+                .into_iter()
+                .find(|operator| reader.consume(operator));
+            let operator = operator.ok_or("expected =, !=, =~ or !~")?;
             let value = reader.quoted()?.ok_or("expected a quoted value")?;
-            let wanted = !sign.starts_with('!');
-            let test = if sign.ends_with('~') {
+            let is_positive = !operator.starts_with('!');
+            let matcher = if operator.ends_with('~') {
                 let pattern = RelabelPattern::new(&value)?;
-                LabelMatcher::Matches(pattern, wanted)
+                LabelMatcher::Matches(pattern, is_positive)
             } else {
-                LabelMatcher::Is(value, wanted)
+                LabelMatcher::Is(value, is_positive)
             };
-            labels.push((name, test));
+            labels.push((name, matcher));
             if !reader.consume(",") {
                 reader.expect("}")?;
                 break;
             }
         }
+
         let mut lines = Vec::new();
         while !reader.is_done() {
-            let signs = ["|=", "!=", "|~", "!~"];
-            let sign = signs.into_iter().find(|sign| reader.consume(sign));
-            let sign =
-                sign.ok_or("expected |=, !=, |~ or !~; other LogQL syntax is not supported")?;
+            let operators = ["|=", "!=", "|~", "!~"];
+            let operator = operators
+                .into_iter()
+                .find(|operator| reader.consume(operator));
+            let operator =
+                operator.ok_or("expected |=, !=, |~ or !~; other LogQL syntax is not supported")?;
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
-            let wanted = sign.starts_with('|');
-            lines.push(if sign.ends_with('~') {
-                let regex = pattern(&value)?;
-                LineFilter::Matches(regex, wanted)
+            let is_positive = operator.starts_with('|');
+            lines.push(if operator.ends_with('~') {
+                let regex = compile_regex(&value)?;
+                LineFilter::Matches(regex, is_positive)
             } else {
-                LineFilter::Contains(value, wanted)
+                LineFilter::Contains(value, is_positive)
             });
         }
+
         Ok(Self { labels, lines })
     }
 

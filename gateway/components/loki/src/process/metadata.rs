@@ -8,9 +8,9 @@ use regex::Regex;
 use support::ArgumentError;
 
 use super::{
-    labels::{check_names, renamed},
+    labels::{check_names, name_pairs},
     line::PipelineLine,
-    stage::{LineStage, pattern},
+    stage::{LineStage, compile_regex},
 };
 
 /// Sets structured metadata from extracted values and labels. Labels that are used are removed.
@@ -53,17 +53,17 @@ impl StructuredMetadataStage {
     /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<MetadataExtractor, ComponentError> {
         Ok(MetadataExtractor {
-            values: renamed(&self.values),
+            values: name_pairs(&self.values),
             regex: match self.regex.as_str() {
                 "" => None,
-                regex => Some(pattern(regex)?),
+                regex => Some(compile_regex(regex)?),
             },
         })
     }
 }
 
 /// Sets a structured metadata key, replacing any existing value.
-fn set(line: &mut PipelineLine, name: &str, value: String) {
+fn set_metadata(line: &mut PipelineLine, name: &str, value: String) {
     let pairs = &mut line.entry.metadata;
     match pairs.iter_mut().find(|(found, _)| found == name) {
         Some((_, present)) => *present = value,
@@ -95,32 +95,35 @@ impl LineStage for MetadataExtractor {
         for (name, source) in &self.values {
             if let Some(text) = line.extracted.text(source) {
                 let text = text.into_owned();
-                set(line, name, text);
+                set_metadata(line, name, text);
             }
         }
+
         if let Some(regex) = &self.regex {
-            let found = line
+            let matching = line
                 .extracted
                 .iter()
                 .filter(|(name, _)| regex.is_match(name));
-            let found = found
+            let matching = matching
                 .filter_map(|(name, value)| Some((name.to_owned(), value.text()?.into_owned())));
-            let mut found: Vec<(String, String)> = found.collect();
+            let mut matching: Vec<(String, String)> = matching.collect();
             // Alloy's order is random; sorting makes the output deterministic.
-            found.sort();
-            set_all(line, found);
+            matching.sort();
+            set_all(line, matching);
         }
+
         let labels = line.labels.clone();
         for (name, source) in &self.values {
             if let Some(value) = labels.get(source) {
-                set(line, name, value.to_owned());
+                set_metadata(line, name, value.to_owned());
             }
         }
         if let Some(regex) = &self.regex {
-            let found = labels.iter().filter(|(name, _)| regex.is_match(name));
-            let found = found.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            set_all(line, found.collect());
+            let matching = labels.iter().filter(|(name, _)| regex.is_match(name));
+            let matching = matching.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            set_all(line, matching.collect());
         }
+
         line.retain_labels(|name| {
             let is_taken = self.values.iter().any(|(_, source)| source == name);
             !is_taken

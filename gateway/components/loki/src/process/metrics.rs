@@ -181,7 +181,7 @@ fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), Argument
             "must be at least 1s",
         ));
     }
-    let whole = format!("{}{name}", or(prefix, PREFIX));
+    let whole = format!("{}{name}", non_empty_or(prefix, PREFIX));
     if is_name(&whole.replace(':', "_")) && !name.is_empty() {
         Ok(())
     } else {
@@ -192,7 +192,7 @@ fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), Argument
     }
 }
 
-fn or<'t>(text: &'t str, fallback: &'t str) -> &'t str {
+fn non_empty_or<'t>(text: &'t str, fallback: &'t str) -> &'t str {
     if text.is_empty() { fallback } else { text }
 }
 
@@ -233,7 +233,7 @@ impl HistogramMetric {
 /// The user-defined metrics of a component. They keep their values across reloads.
 #[derive(Default)]
 pub(super) struct CustomMetrics {
-    is_shown: OnceLock<()>,
+    is_registered: OnceLock<()>,
     metrics: Arc<Mutex<MetricTable>>,
 }
 
@@ -247,7 +247,8 @@ struct MetricTable {
 impl MetricTable {
     /// Updates the number and the memory of the series after some were removed.
     fn recount(&mut self) {
-        let (mut series, mut bytes) = (0, 0);
+        let mut series = 0;
+        let mut bytes = 0;
         for metric in self.by_name.values() {
             series += metric.series.len();
             let sizes = metric
@@ -294,9 +295,9 @@ struct CustomSeries {
 
 impl CustomMetrics {
     /// Returns the component's metrics, registering them on first use.
-    pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
+    pub(super) fn for_component(ctx: &ComponentContext) -> Arc<Self> {
         let custom: Arc<Self> = ctx.reload_state();
-        custom.is_shown.get_or_init(|| {
+        custom.is_registered.get_or_init(|| {
             ctx.limit_state(&mut custom.metrics.lock().charge, &Tenant::default());
             ctx.services()
                 .metrics()
@@ -364,19 +365,20 @@ impl CustomMetrics {
             }
             *series += 1;
         }
+
         let ranges = match &metric.kind {
             MetricKind::Histogram(buckets) => buckets.len() + 1,
             _ => 0,
         };
         let now = Instant::now();
-        let found = metric.series.entry(labels).or_insert_with(|| CustomSeries {
+        let series = metric.series.entry(labels).or_insert_with(|| CustomSeries {
             value: 0.0,
             count: 0,
             ranges: vec![0; ranges],
             at: now,
         });
-        found.at = now;
-        change(found, &metric.kind);
+        series.at = now;
+        change(series, &metric.kind);
     }
 }
 
@@ -405,6 +407,7 @@ impl Collector for CustomMetricsCollector {
             metric
                 .series
                 .retain(|_, series| now.duration_since(series.at) < idle);
+
             // The client library appends `_total` to counters, whereas Alloy exposes the name
             // unchanged.
             let (name, kind) = match (&metric.kind, name.strip_suffix("_total")) {
@@ -437,6 +440,7 @@ impl Collector for CustomMetricsCollector {
                 }
             }
         }
+
         metrics.recount();
         Ok(())
     }
@@ -453,28 +457,29 @@ impl MetricsStage {
         let named = self.metrics.iter().map(|block| {
             let (name, description, kind, idle) = match block {
                 MetricBlock::Counter(metric) => (
-                    format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
+                    format!("{}{}", non_empty_or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
                     MetricKind::Counter,
                     metric.max_idle_duration,
                 ),
                 MetricBlock::Gauge(metric) => (
-                    format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
+                    format!("{}{}", non_empty_or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
                     MetricKind::Gauge,
                     metric.max_idle_duration,
                 ),
                 MetricBlock::Histogram(metric) => (
-                    format!("{}{}", or(&metric.prefix, PREFIX), metric.name),
+                    format!("{}{}", non_empty_or(&metric.prefix, PREFIX), metric.name),
                     &metric.description,
                     MetricKind::Histogram(metric.buckets.clone()),
                     metric.max_idle_duration,
                 ),
             };
+
             builder.custom.declare(&name, description, kind, idle);
-            let shown: Arc<str> = name.as_str().into();
+            let shared_name: Arc<str> = name.as_str().into();
             builder.metrics.insert(name);
-            (shown, block.clone())
+            (shared_name, block.clone())
         });
         let metrics = named.collect();
         MetricsRecorder {
@@ -485,13 +490,13 @@ impl MetricsStage {
 }
 
 /// Returns the source value if it passes the `value` filter.
-fn wanted<'l>(
+fn matching_value<'l>(
     line: &'l PipelineLine,
     name: &str,
     source: &str,
     value: &str,
 ) -> Option<&'l ExtractedValue> {
-    let found = line.extracted.get(or(source, name))?;
+    let found = line.extracted.get(non_empty_or(source, name))?;
     let is_wanted = value.is_empty() || found.text().is_some_and(|text| text == value);
     is_wanted.then_some(found)
 }
@@ -505,7 +510,7 @@ enum SeriesUpdate {
 }
 
 impl SeriesUpdate {
-    fn of(block: &MetricBlock, line: &PipelineLine) -> Option<Self> {
+    fn from_line(block: &MetricBlock, line: &PipelineLine) -> Option<Self> {
         match block {
             MetricBlock::Counter(metric) if metric.match_all => {
                 let bytes = u32::try_from(line.entry.line.len()).unwrap_or(u32::MAX);
@@ -517,28 +522,28 @@ impl SeriesUpdate {
                 }
             }
             MetricBlock::Counter(metric) => {
-                let found = wanted(line, &metric.name, &metric.source, &metric.value)?;
+                let value = matching_value(line, &metric.name, &metric.source, &metric.value)?;
                 match metric.action {
                     CounterAction::Inc => Some(Self::Add(1.0)),
                     CounterAction::Add => {
-                        let number = found.number().filter(|number| *number >= 0.0);
+                        let number = value.number().filter(|number| *number >= 0.0);
                         number.map(Self::Add)
                     }
                 }
             }
             MetricBlock::Gauge(metric) => {
-                let found = wanted(line, &metric.name, &metric.source, &metric.value)?;
+                let value = matching_value(line, &metric.name, &metric.source, &metric.value)?;
                 match metric.action {
                     GaugeAction::Inc => Some(Self::Add(1.0)),
                     GaugeAction::Dec => Some(Self::Add(-1.0)),
-                    GaugeAction::Add => found.number().map(Self::Add),
-                    GaugeAction::Sub => found.number().map(|number| Self::Add(-number)),
-                    GaugeAction::Set => found.number().map(Self::Set),
+                    GaugeAction::Add => value.number().map(Self::Add),
+                    GaugeAction::Sub => value.number().map(|number| Self::Add(-number)),
+                    GaugeAction::Set => value.number().map(Self::Set),
                 }
             }
             MetricBlock::Histogram(metric) => {
-                let found = wanted(line, &metric.name, &metric.source, &metric.value)?;
-                found.number().map(Self::Observe)
+                let value = matching_value(line, &metric.name, &metric.source, &metric.value)?;
+                value.number().map(Self::Observe)
             }
         }
     }
@@ -547,7 +552,7 @@ impl SeriesUpdate {
         match self {
             Self::Add(number) => series.value += number,
             Self::Set(number) => series.value = number,
-            Self::Observe(number) => observe(series, kind, number),
+            Self::Observe(number) => observe_histogram(series, kind, number),
         }
     }
 }
@@ -557,7 +562,7 @@ impl super::stage::PipelineStage for MetricsRecorder {
         let mut changes: Vec<(Arc<str>, Arc<Labels>, SeriesUpdate)> = Vec::new();
         for line in &lines {
             let found = self.metrics.iter().filter_map(|(name, block)| {
-                let change = SeriesUpdate::of(block, line)?;
+                let change = SeriesUpdate::from_line(block, line)?;
                 Some((name.clone(), line.labels.clone(), change))
             });
             changes.extend(found);
@@ -574,14 +579,14 @@ impl super::stage::PipelineStage for MetricsRecorder {
     }
 }
 
-fn observe(series: &mut CustomSeries, kind: &MetricKind, number: f64) {
+fn observe_histogram(series: &mut CustomSeries, kind: &MetricKind, number: f64) {
     let MetricKind::Histogram(buckets) = kind else {
         return;
     };
-    let place = buckets.iter().position(|end| number <= *end);
+    let bucket = buckets.iter().position(|end| number <= *end);
     series.value += number;
     series.count += 1;
-    if let Some(range) = series.ranges.get_mut(place.unwrap_or(buckets.len())) {
+    if let Some(range) = series.ranges.get_mut(bucket.unwrap_or(buckets.len())) {
         *range += 1;
     }
 }

@@ -8,7 +8,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
-    stage::{PipelinePass, PipelineStage, StageBuilder, pattern},
+    stage::{PipelinePass, PipelineStage, StageBuilder, compile_regex},
 };
 
 /// Joins multiple lines, such as a stack trace, into one entry.
@@ -48,7 +48,7 @@ impl MultilineStage {
                 "must be greater than 0",
             ));
         }
-        let compiled = pattern(&self.firstline);
+        let compiled = compile_regex(&self.firstline);
         compiled
             .map(drop)
             .map_err(|error| ArgumentError::new("firstline", error))
@@ -62,7 +62,7 @@ impl MultilineStage {
     ) -> Result<MultilineJoiner, ComponentError> {
         Ok(MultilineJoiner {
             number: builder.joins(),
-            first: pattern(&self.firstline)?,
+            first: compile_regex(&self.firstline)?,
             lines_max: self.max_lines,
             wait: self.max_wait_time,
             trims: self.trim_newlines,

@@ -46,14 +46,14 @@ impl PatternStage {
     /// Fails if the pattern is invalid.
     pub(super) fn build(&self) -> Result<PatternExtractor, ComponentError> {
         Ok(PatternExtractor {
-            parts: parts(&self.pattern)?,
+            parts: parse_pattern(&self.pattern)?,
             labels_from_groups: self.labels_from_groups,
             source: self.source.clone(),
         })
     }
 }
 
-fn parts(pattern: &str) -> Result<Vec<PatternPart>, ComponentError> {
+fn parse_pattern(pattern: &str) -> Result<Vec<PatternPart>, ComponentError> {
     let mut parts: Vec<PatternPart> = Vec::new();
     let mut names: Vec<&str> = Vec::new();
     let mut rest = pattern;
@@ -70,19 +70,21 @@ fn parts(pattern: &str) -> Result<Vec<PatternPart>, ComponentError> {
             rest = &rest[first.len_utf8()..];
             continue;
         };
+
         if matches!(parts.last(), Some(PatternPart::Value(_))) {
             return Err("has two consecutive captures without a literal between them".into());
         }
-        let wanted = Some(name).filter(|name| *name != "_");
-        if let Some(name) = wanted {
+        let capture = Some(name).filter(|name| *name != "_");
+        if let Some(name) = capture {
             if names.contains(&name) {
                 return Err(format!("has <{name}> twice").into());
             }
             names.push(name);
         }
-        parts.push(PatternPart::Value(wanted.map(str::to_owned)));
+        parts.push(PatternPart::Value(capture.map(str::to_owned)));
         rest = &rest[name.len() + 2..];
     }
+
     if names.is_empty() {
         Err("must have at least one named capture, such as <name>".into())
     } else {
@@ -99,14 +101,15 @@ impl PatternExtractor {
         if text.is_empty() {
             return values;
         }
+
         while let Some(part) = parts.next() {
             match part {
                 PatternPart::Text(expected) => match rest.strip_prefix(expected.as_str()) {
-                    Some(behind) => rest = behind,
+                    Some(remainder) => rest = remainder,
                     None => return values,
                 },
                 PatternPart::Value(name) => {
-                    let (value, is_there) = match parts.peek() {
+                    let (value, is_terminated) = match parts.peek() {
                         Some(PatternPart::Text(next)) => match rest.find(next.as_str()) {
                             Some(end) => (&rest[..end], true),
                             None => (rest, false),
@@ -118,7 +121,7 @@ impl PatternExtractor {
                         values.push((name.as_str(), value));
                     }
                     rest = &rest[value.len()..];
-                    if !is_there {
+                    if !is_terminated {
                         return values;
                     }
                 }
@@ -163,7 +166,7 @@ mod tests {
             ("<a>;<b>", "one", &[("a", "one")]),
             ("<a>", "", &[]),
         ] {
-            let parts = parts(pattern).unwrap();
+            let parts = parse_pattern(pattern).unwrap();
             let stage = PatternExtractor {
                 parts,
                 labels_from_groups: false,
@@ -171,6 +174,7 @@ mod tests {
             };
             assert_eq!(stage.values(text), expected, "{pattern} {text}");
         }
+
         for (pattern, words) in [
             ("<a><b>", "consecutive captures"),
             ("text", "at least one"),
@@ -178,7 +182,10 @@ mod tests {
             ("<a> <a>", "twice"),
         ] {
             assert!(
-                parts(pattern).unwrap_err().to_string().contains(words),
+                parse_pattern(pattern)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(words),
                 "{pattern}"
             );
         }

@@ -108,7 +108,7 @@ impl PendingBlocks {
     }
 
     /// Returns the blocks of one stage.
-    pub(super) fn of(&mut self, stage: usize, sets: Rc<LabelSets>) -> StageBlocksView<'_> {
+    pub(super) fn for_stage(&mut self, stage: usize, sets: Rc<LabelSets>) -> StageBlocksView<'_> {
         StageBlocksView {
             stage: self.stages.entry(stage).or_default(),
             tracked: &mut self.tracked,
@@ -131,8 +131,8 @@ impl HeldLines {
     }
 
     fn mark(&mut self, line: usize, is_held: bool) {
-        let place = line.checked_sub(self.first);
-        if let Some(mark) = place.and_then(|place| self.round.get_mut(place)) {
+        let index = line.checked_sub(self.first);
+        if let Some(mark) = index.and_then(|index| self.round.get_mut(index)) {
             *mark = is_held;
         }
     }
@@ -158,7 +158,8 @@ impl StageBlocksView<'_> {
     /// Gives the stream's block the labels, timestamp and values of `line`, creating the block if
     /// needed.
     pub(super) fn lead(&mut self, line: &PipelineLine) {
-        let (head, head_bytes) = (line.head(), line.header_size());
+        let head = line.head();
+        let head_bytes = line.header_size();
         self.tracked.bytes += head_bytes;
         match self.stage.blocks.get_mut(&line.labels) {
             Some(block) => {

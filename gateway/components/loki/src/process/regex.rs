@@ -6,7 +6,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
-    stage::{PipelinePass, pattern},
+    stage::{PipelinePass, compile_regex},
 };
 
 /// Extracts values with the named groups of a regular expression.
@@ -48,7 +48,7 @@ impl RegexStage {
     /// # Errors
     /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
-        let expression = pattern(&self.expression)?;
+        let expression = compile_regex(&self.expression)?;
         let names = expression.capture_names().enumerate();
         let groups = names.filter_map(|(group, name)| {
             Some((group, syntax::pattern::group_name(name?).to_owned()))
@@ -64,11 +64,15 @@ impl RegexStage {
 
 impl super::stage::PipelineStage for RegexExtractor {
     fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
-        let mut places = self.expression.capture_locations();
+        let mut locations = self.expression.capture_locations();
         for line in &mut lines {
             line.read(self.source.as_deref(), |line, text| {
-                if self.expression.captures_read(&mut places, text).is_some() {
-                    self.set(line, text, &places);
+                if self
+                    .expression
+                    .captures_read(&mut locations, text)
+                    .is_some()
+                {
+                    self.set(line, text, &locations);
                 }
             });
         }
@@ -78,10 +82,10 @@ impl super::stage::PipelineStage for RegexExtractor {
 
 impl RegexExtractor {
     /// Stores the captured groups as extracted values.
-    fn set(&self, line: &mut PipelineLine, text: &str, places: &CaptureLocations) {
+    fn set(&self, line: &mut PipelineLine, text: &str, locations: &CaptureLocations) {
         for (group, name) in &self.groups {
-            let place = places.get(*group);
-            let value = place.map_or("", |(start, end)| &text[start..end]);
+            let span = locations.get(*group);
+            let value = span.map_or("", |(start, end)| &text[start..end]);
             if self.labels_from_groups {
                 line.set_label(name, value);
             }

@@ -9,7 +9,7 @@ use support::ArgumentError;
 
 use super::{
     line::{ExtractedValues, PipelineLine},
-    stage::{LineStage, pattern},
+    stage::{LineStage, compile_regex},
 };
 
 /// Sets an extracted value from a Go template.
@@ -52,7 +52,7 @@ impl TemplateStage {
 }
 
 /// Converts extracted values to template data, with spare capacity for `Value` and `Entry`.
-fn data(extracted: &ExtractedValues) -> Vec<(&str, Cow<'_, str>)> {
+fn template_data(extracted: &ExtractedValues) -> Vec<(&str, Cow<'_, str>)> {
     let mut data = Vec::with_capacity(extracted.iter().count() + 2);
     let values = extracted.iter();
     data.extend(values.filter_map(|(name, value)| Some((name, value.text()?))));
@@ -61,7 +61,7 @@ fn data(extracted: &ExtractedValues) -> Vec<(&str, Cow<'_, str>)> {
 
 impl LineStage for TemplateRenderer {
     fn apply(&self, line: &mut PipelineLine) -> bool {
-        let mut data = data(&line.extracted);
+        let mut data = template_data(&line.extracted);
         if let Some(value) = line.extracted.text(&self.source) {
             data.push(("Value", value));
         }
@@ -115,7 +115,7 @@ impl ReplaceStage {
     /// Fails if the regular expression or the template is invalid.
     pub(super) fn build(&self) -> Result<RegexReplacer, ComponentError> {
         Ok(RegexReplacer {
-            expression: pattern(&self.expression)?,
+            expression: compile_regex(&self.expression)?,
             template: Template::new(&self.replace)?,
             source: Some(self.source.clone()).filter(|source| !source.is_empty()),
         })
@@ -129,10 +129,10 @@ impl RegexReplacer {
         text: &str,
         extracted: &ExtractedValues,
     ) -> Result<(String, HashMap<String, String>), ComponentError> {
-        let mut data = data(extracted);
+        let mut data = template_data(extracted);
         let values = data.len();
         let mut out = String::new();
-        let mut made: HashMap<String, String> = HashMap::new();
+        let mut replacements: HashMap<String, String> = HashMap::new();
         let mut end = 0;
         for groups in self.expression.captures_iter(text) {
             for group in groups.iter().skip(1).flatten() {
@@ -144,11 +144,11 @@ impl RegexReplacer {
                     out.push_str(&new);
                     end = group.end();
                 }
-                made.insert(group.as_str().to_owned(), new);
+                replacements.insert(group.as_str().to_owned(), new);
             }
         }
         out.push_str(&text[end..]);
-        Ok((out, made))
+        Ok((out, replacements))
     }
 }
 
@@ -161,7 +161,7 @@ impl LineStage for RegexReplacer {
         let Some(first) = self.expression.captures(&text) else {
             return true;
         };
-        let (new, made) = match self.replaced(&text, &line.extracted) {
+        let (new, replacements) = match self.replaced(&text, &line.extracted) {
             Ok(found) => found,
             Err(error) => {
                 tracing::debug!("failed to execute template: {error}");
@@ -174,7 +174,7 @@ impl LineStage for RegexReplacer {
         }
         for (name, group) in self.expression.capture_names().zip(first.iter()) {
             let captured = group.map_or("", |group| group.as_str());
-            if let (Some(name), Some(new)) = (name, made.get(captured)) {
+            if let (Some(name), Some(new)) = (name, replacements.get(captured)) {
                 line.extracted
                     .set_text(syntax::pattern::group_name(name), new.clone());
             }

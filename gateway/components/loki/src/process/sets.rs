@@ -54,14 +54,15 @@ impl LabelSets {
     ) -> Arc<Labels> {
         let interner = &mut *self.0.borrow_mut();
         let hash = interner.hasher.hash_one((Arc::as_ptr(before), name, value));
-        let is_it = |change: &LabelChange| {
+        let is_same_change = |change: &LabelChange| {
             Arc::ptr_eq(&change.before, before)
                 && change.name == name
                 && change.value.as_deref() == value
         };
-        if let Some(change) = interner.changes.find(hash, is_it) {
+        if let Some(change) = interner.changes.find(hash, is_same_change) {
             return change.after.clone();
         }
+
         let mut labels = Labels::clone(before);
         match value {
             Some(value) => labels.set(name, value),
@@ -69,6 +70,7 @@ impl LabelSets {
         }
         interner.added_bytes += size_of::<LabelChange>() + labels.memory_size();
         let after = interner.share(labels);
+
         let change = LabelChange {
             before: before.clone(),
             name: name.to_owned(),

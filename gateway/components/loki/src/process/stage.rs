@@ -56,9 +56,9 @@ impl<S: LineStage> PipelineStage for S {
             if !pass.memory.charge(bytes) {
                 return true;
             }
-            let is_kept = self.apply(line);
+            let retains = self.apply(line);
             pass.memory.release(bytes);
-            is_kept
+            retains
         });
         pass.dropped(self.reason(), before - lines.len());
         lines
@@ -130,7 +130,7 @@ impl<'u> PipelinePass<'u> {
 
     /// Returns the pending blocks of a joining stage.
     pub(super) fn blocks(&mut self, stage: usize) -> StageBlocksView<'_> {
-        self.pending_blocks.of(stage, self.sets.clone())
+        self.pending_blocks.for_stage(stage, self.sets.clone())
     }
 
     /// Records dropped lines.
@@ -235,7 +235,7 @@ impl DropCounters {
     }
 
     /// Returns the counter for a drop reason.
-    pub(super) fn of(&self, reason: &str) -> DropReason {
+    pub(super) fn for_reason(&self, reason: &str) -> DropReason {
         let labels = DropLabels {
             component_id: self.component_id.clone(),
             reason: reason.to_owned(),
@@ -279,7 +279,7 @@ impl StageBuilder {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             drops: DropCounters::new(ctx),
-            custom: CustomMetrics::of(ctx),
+            custom: CustomMetrics::for_component(ctx),
             metrics: BTreeSet::new(),
             blocking_limits: Vec::new(),
             joining: 0,
@@ -317,6 +317,6 @@ impl StageBuilder {
 ///
 /// # Errors
 /// Fails if it is invalid.
-pub(super) fn pattern(source: &str) -> Result<regex::Regex, ComponentError> {
+pub(super) fn compile_regex(source: &str) -> Result<regex::Regex, ComponentError> {
     engine::relabel::search(source).map_err(ComponentError::from)
 }

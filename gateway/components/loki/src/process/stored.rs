@@ -68,7 +68,7 @@ struct StoredPair {
 }
 
 impl StoredPair {
-    fn of((name, value): (&str, &str)) -> Self {
+    fn from_pair((name, value): (&str, &str)) -> Self {
         Self {
             name: name.to_owned(),
             value: value.to_owned(),
@@ -88,22 +88,26 @@ pub(super) fn write_marker(marker: ProgressMarker) -> Bytes {
 /// Encodes lines as records that are small enough to process at once. Yields each body with its
 /// number of lines.
 pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u64)> {
-    let (mut rest, mut first) = (loki.streams(), 0_usize);
+    let mut rest = loki.streams();
+    let mut first = 0_usize;
     std::iter::from_fn(move || {
-        let (mut record, mut bytes, mut lines) = (StoredLines::default(), 0, 0);
+        let mut record = StoredLines::default();
+        let mut bytes = 0;
+        let mut lines = 0;
         while bytes < CHUNK_BYTES
             && let Some(stream) = rest.first()
         {
-            let (overhead, mut entries) = (line_overhead(stream), Vec::new());
+            let overhead = line_overhead(stream);
+            let mut entries = Vec::new();
             while bytes < CHUNK_BYTES
                 && let Some(entry) = stream.entries.get(first)
             {
                 bytes += overhead + entry.memory_size();
-                entries.push(stored(entry));
+                entries.push(to_stored_entry(entry));
                 first += 1;
             }
             lines += entries.len() as u64;
-            let labels = stream.labels.iter().map(StoredPair::of).collect();
+            let labels = stream.labels.iter().map(StoredPair::from_pair).collect();
             record.streams.push(StoredStream { labels, entries });
             if first == stream.entries.len() {
                 (rest, first) = (&rest[1..], 0);
@@ -113,13 +117,13 @@ pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u
     })
 }
 
-fn stored(entry: &LokiEntry) -> StoredEntry {
+fn to_stored_entry(entry: &LokiEntry) -> StoredEntry {
     let pairs = entry.metadata.iter();
     StoredEntry {
         timestamp_nanoseconds: entry.timestamp_nanoseconds,
         line: entry.line.clone(),
         metadata: pairs
-            .map(|(name, value)| StoredPair::of((name, value)))
+            .map(|(name, value)| StoredPair::from_pair((name, value)))
             .collect(),
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::*;
 
-fn pipeline(stages: &str) -> Result<StagePipeline, String> {
+fn build_pipeline(stages: &str) -> Result<StagePipeline, String> {
     let arguments: Arguments = decode(&format!("forward_to = []\n{stages}"))?;
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("loki.process.test", services);
@@ -21,23 +21,24 @@ fn pipeline(stages: &str) -> Result<StagePipeline, String> {
 }
 
 /// Processes a batch and flushes all pending blocks.
-fn process(pipeline: &StagePipeline, loki: &LokiPayload) -> LokiPayload {
-    let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
+fn process_payload(pipeline: &StagePipeline, loki: &LokiPayload) -> LokiPayload {
+    let sets = Rc::default();
+    let mut pending_blocks = PendingBlocks::default();
     let mut lines = Vec::new();
     for stream in loki.streams() {
-        lines.extend(PipelineLine::of(stream, &sets, lines.len()));
+        lines.extend(PipelineLine::from_stream(stream, &sets, lines.len()));
     }
     let mut pass = PipelinePass::new(
         &mut pending_blocks,
         sets,
         super::StageMemory::Remaining(usize::MAX),
     );
-    let out = super::run(pipeline, lines, &mut pass);
+    let out = super::run_pipeline(pipeline, lines, &mut pass);
     pass.effects.happen();
     out
 }
 
-fn loki(lines: &[&str]) -> LokiPayload {
+fn payload_of(lines: &[&str]) -> LokiPayload {
     let entry = |(number, line): (i64, &&str)| LokiEntry {
         timestamp_nanoseconds: number,
         line: (*line).to_owned(),
@@ -50,24 +51,24 @@ fn loki(lines: &[&str]) -> LokiPayload {
 }
 
 /// Returns the labels and lines of each output stream.
-fn run(stages: &str, lines: &[&str]) -> Vec<(String, Vec<String>)> {
-    let out = process(&pipeline(stages).unwrap(), &loki(lines));
-    let shown = out.streams().iter().map(|stream| {
+fn run_stages(stages: &str, lines: &[&str]) -> Vec<(String, Vec<String>)> {
+    let out = process_payload(&build_pipeline(stages).unwrap(), &payload_of(lines));
+    let exposition = out.streams().iter().map(|stream| {
         let lines = stream.entries.iter().map(|entry| entry.line.clone());
         (stream.labels.to_string(), lines.collect())
     });
-    shown.collect()
+    exposition.collect()
 }
 
 /// Processes one line and returns the labels and text of the result.
-fn one(stages: &str, line: &str) -> (String, String) {
-    let mut out = run(stages, &[line]);
+fn process_line(stages: &str, line: &str) -> (String, String) {
+    let mut out = run_stages(stages, &[line]);
     let (labels, mut lines) = out.pop().unwrap();
     (labels, lines.pop().unwrap())
 }
 
-fn entry(stages: &str, line: &str) -> LokiEntry {
-    let out = process(&pipeline(stages).unwrap(), &loki(&[line]));
+fn process_entry(stages: &str, line: &str) -> LokiEntry {
+    let out = process_payload(&build_pipeline(stages).unwrap(), &payload_of(&[line]));
     out.streams()[0].entries[0].clone()
 }
 
@@ -78,7 +79,7 @@ fn extracted_values_set_labels_and_output() {
         stage.label_drop { values = ["pod"] }
         stage.output { source = "user" }"#;
     let line = r#"{"level": "warn", "a": {"user": "ann", "n": 1.50, "l": [1.0, "<"]}}"#;
-    let (labels, text) = one(json, line);
+    let (labels, text) = process_line(json, line);
     assert_eq!(
         labels,
         r#"{app="shop", level="warn", list="[1,\"\\u003c\"]", n="1.5", who="ann"}"#
@@ -90,7 +91,10 @@ fn extracted_values_set_labels_and_output() {
         stage.label_keep { values = ["level", "env"] }
         stage.output { source = "m" }"#;
     let expected = (r#"{env="prod", level="info"}"#.to_owned(), "a b".to_owned());
-    assert_eq!(one(logfmt, r#"level=info msg="a b" x=y"#), expected);
+    assert_eq!(
+        process_line(logfmt, r#"level=info msg="a b" x=y"#),
+        expected
+    );
     let regex = r#"stage.regex {
             expression = "^(?P<ip>\\S+) (?P<verb>\\w+)"
             labels_from_groups = true
@@ -100,7 +104,7 @@ fn extracted_values_set_labels_and_output() {
         r#"{ip="1.2.3.4", verb="GET"}"#.to_owned(),
         "1.2.3.4 GET /".to_owned(),
     );
-    assert_eq!(one(regex, "1.2.3.4 GET /"), expected);
+    assert_eq!(process_line(regex, "1.2.3.4 GET /"), expected);
 }
 
 #[test]
@@ -122,10 +126,10 @@ fn json_keeps_large_numbers_and_tolerates_lone_surrogates() {
             "stage.json {{ expressions = {{ out = {name:?} }} }}
             stage.output {{ source = \"out\" }}"
         );
-        assert_eq!(one(&stages, line).1, expected, "{name}");
+        assert_eq!(process_line(&stages, line).1, expected, "{name}");
     }
     let docker = r#"{"log":"cut \ud83d\n","stream":"stderr","time":null}"#;
-    assert_eq!(one("stage.docker { }", docker).1, "cut \u{fffd}\n");
+    assert_eq!(process_line("stage.docker { }", docker).1, "cut \u{fffd}\n");
 }
 
 #[test]
@@ -134,7 +138,10 @@ fn label_names_may_contain_any_character() {
         stage.labels { values = { "service.name" = "app" } }
         stage.static_labels { values = { "a/b" = "c" } }
         stage.structured_metadata { values = { "trace.id" = "trace" } }"#;
-    let out = process(&pipeline(stages).unwrap(), &loki(&["app=x trace=y"]));
+    let out = process_payload(
+        &build_pipeline(stages).unwrap(),
+        &payload_of(&["app=x trace=y"]),
+    );
     let stream = &out.streams()[0];
     assert_eq!(stream.labels.get("service.name"), Some("x"));
     assert_eq!(stream.labels.get("a/b"), Some("c"));
@@ -162,7 +169,7 @@ fn missing_source_leaves_entry_unchanged() {
         "stage.split_json { }",
     ] {
         let expected = (r#"{app="shop", pod="p1"}"#.to_owned(), "text".to_owned());
-        assert_eq!(one(stages, "text"), expected, "{stages}");
+        assert_eq!(process_line(stages, "text"), expected, "{stages}");
     }
 }
 
@@ -216,7 +223,7 @@ fn drop_conditions_drop_lines() {
         ),
         ("stage.limit {\n rate = 0.001\n burst = 2\n}", vec![0, 1, 2]),
     ] {
-        let out = run(stages, &lines);
+        let out = run_stages(stages, &lines);
         let found: Vec<String> = out.into_iter().flat_map(|(_, lines)| lines).collect();
         let expected: Vec<&str> = left.iter().map(|at: &usize| lines[*at]).collect();
         assert_eq!(found, expected, "{stages}");
@@ -237,7 +244,8 @@ fn timestamps_are_parsed_and_fudged() {
         "no time",
         r#"{"t":"3000"}"#,
     ];
-    let out = process(&pipeline(stages).unwrap(), &loki(&lines));
+
+    let out = process_payload(&build_pipeline(stages).unwrap(), &payload_of(&lines));
     let times: Vec<i64> = out.streams()[0]
         .entries
         .iter()
@@ -247,6 +255,7 @@ fn timestamps_are_parsed_and_fudged() {
         times,
         [1_000_000_000, 1_000_000_001, 1_000_000_002, 3_000_000_000]
     );
+
     for (format, text, expected) in [
         ("Unix", "1.5", 1_500_000_000),
         ("Unix", "1.5e+00", 1_500_000_000),
@@ -262,7 +271,7 @@ fn timestamps_are_parsed_and_fudged() {
             }}"
         );
         assert_eq!(
-            entry(&stages, text).timestamp_nanoseconds,
+            process_entry(&stages, text).timestamp_nanoseconds,
             expected,
             "{format}"
         );
@@ -275,7 +284,7 @@ fn match_applies_stages_to_matching_entries_only() {
             selector = "{app=\"shop\"} |~ \"err.*\""
             stage.static_labels { values = { bad = "yes" } }
         }"#;
-    let out = run(stages, &["fine", "error", "fine too"]);
+    let out = run_stages(stages, &["fine", "error", "fine too"]);
     let of = |labels: &str, lines: &[&str]| {
         (
             labels.to_owned(),
@@ -297,19 +306,25 @@ fn template_and_replace_rewrite_text() {
             template = "{{ .level | ToUpper }} {{ .user }} of {{ .app }}: {{ len .Entry }}"
         }
         stage.output { source = "out" }"#;
-    assert_eq!(one(stages, "level=info user=ann").1, "INFO ann of shop: 19");
+    assert_eq!(
+        process_line(stages, "level=info user=ann").1,
+        "INFO ann of shop: 19"
+    );
     let replace = r#"stage.replace {
             expression = "password (\\S+)"
             replace = "****"
         }"#;
     let line = "password one and password two";
-    assert_eq!(one(replace, line).1, "password **** and password ****");
+    assert_eq!(
+        process_line(replace, line).1,
+        "password **** and password ****"
+    );
     let hashed = r#"stage.replace {
             expression = "(?P<ip>\\d+\\.\\d+)"
             replace = "<{{ .Value }}>"
         }
         stage.labels { values = { ip = "" } }"#;
-    let (labels, text) = one(hashed, "a 1.2 b 3.4");
+    let (labels, text) = process_line(hashed, "a 1.2 b 3.4");
     assert_eq!(text, "a <1.2> b <3.4>");
     assert!(labels.contains("ip=\"<1.2>\""), "{labels}");
 }
@@ -317,22 +332,23 @@ fn template_and_replace_rewrite_text() {
 #[test]
 fn docker_and_cri_lines_are_parsed() {
     let docker = r#"{"log":"hello\n","stream":"stderr","time":"1970-01-01T00:00:01.5Z"}"#;
-    let (labels, text) = one("stage.docker { }", docker);
+    let (labels, text) = process_line("stage.docker { }", docker);
     assert_eq!(
         (labels.as_str(), text.as_str()),
         (r#"{app="shop", pod="p1", stream="stderr"}"#, "hello\n")
     );
     assert_eq!(
-        entry("stage.docker { }", docker).timestamp_nanoseconds,
+        process_entry("stage.docker { }", docker).timestamp_nanoseconds,
         1_500_000_000
     );
+
     let lines = [
         "2019-01-01T01:00:00.000000001Z stdout P one ",
         "2019-01-01T01:00:00.000000002Z stderr F other",
         "2019-01-01T01:00:00.000000003Z stdout F two",
         "2019-01-01T01:00:00.000000004Z stdout three",
     ];
-    let out = run("stage.cri { }", &lines);
+    let out = run_stages("stage.cri { }", &lines);
     assert_eq!(
         out,
         [
@@ -352,13 +368,13 @@ fn docker_and_cri_lines_are_parsed() {
 fn multiline_joins_blocks() {
     let stages = r#"stage.multiline { firstline = "^START" }"#;
     let lines = ["before", "START a", "  more\r", "START b", "  end"];
-    let out = run(stages, &lines);
+    let out = run_stages(stages, &lines);
     assert_eq!(out[0].1, ["before", "START a\n  more", "START b\n  end"]);
     let bounded = r#"stage.multiline {
             firstline = "^START"
             max_lines = 2
         }"#;
-    let out = run(bounded, &["START", "1", "2", "3", "4"]);
+    let out = run_stages(bounded, &["START", "1", "2", "3", "4"]);
     assert_eq!(out[0].1, ["START\n1", "2\n3", "4"]);
 }
 
@@ -373,7 +389,7 @@ struct PipelineDriver {
 impl PipelineDriver {
     fn new(stages: &str) -> Self {
         Self {
-            pipeline: pipeline(stages).unwrap(),
+            pipeline: build_pipeline(stages).unwrap(),
             pending_blocks: PendingBlocks::streaming(usize::MAX, protos::StateCharge::default()),
             next: 0,
             start: Instant::now(),
@@ -383,9 +399,11 @@ impl PipelineDriver {
     /// Processes one record that arrives after `seconds`. Returns the output, the number of its
     /// lines still pending, and the lines of earlier records that are no longer pending.
     fn run(&mut self, seconds: u64, lines: &[&str]) -> (Vec<String>, usize, Vec<usize>) {
-        let (sets, first) = (Rc::default(), self.next);
-        let loki = loki(lines);
-        let lines: Vec<PipelineLine> = PipelineLine::of(&loki.streams()[0], &sets, first).collect();
+        let sets = Rc::default();
+        let first = self.next;
+        let loki = payload_of(lines);
+        let lines: Vec<PipelineLine> =
+            PipelineLine::from_stream(&loki.streams()[0], &sets, first).collect();
         self.next += lines.len();
         let now = self.start + Duration::from_secs(seconds);
         self.pending_blocks.begin(first..self.next, [now; 2]);
@@ -394,13 +412,13 @@ impl PipelineDriver {
             sets,
             super::StageMemory::Remaining(usize::MAX),
         );
-        let out = super::run(&self.pipeline, lines, &mut pass);
+        let out = super::run_pipeline(&self.pipeline, lines, &mut pass);
         let entries = out.streams().iter().flat_map(|stream| &stream.entries);
         let out = entries.map(|entry| entry.line.clone()).collect();
-        let kept = (first..self.next).filter(|line| self.pending_blocks.has(*line));
+        let pending = (first..self.next).filter(|line| self.pending_blocks.has(*line));
         (
             out,
-            kept.count(),
+            pending.count(),
             Vec::from_iter(self.pending_blocks.end_round()),
         )
     }
@@ -419,6 +437,7 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
         rounds.run(0, &["a START", "b START", "c x"]),
         (texts(&["c x"]), 2, vec![])
     );
+
     for second in 1..5 {
         let before = format!("a START {}", second - 1);
         let line = format!("a START {second}");
@@ -428,10 +447,10 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
             3 => texts(&["b START", &before]),
             _ => texts(&[&before]),
         };
-        let (found, kept, done) = rounds.run(second, &[&line]);
+        let (found, pending, done) = rounds.run(second, &[&line]);
         let mut found = found;
         found.sort_by_key(|line| line.starts_with('a'));
-        assert_eq!((found, kept), (out, 1), "{second}");
+        assert_eq!((found, pending), (out, 1), "{second}");
         // The first record had lines of both streams.
         let expected = match second {
             1 => vec![0],
@@ -443,6 +462,7 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
         done.sort_unstable();
         assert_eq!(done, expected, "{second}");
     }
+
     assert_eq!(rounds.run(6, &["a  more"]), (vec![], 1, vec![]));
     assert_eq!(rounds.run(8, &[]), (vec![], 0, vec![]));
     assert_eq!(rounds.run(9, &[]).0, ["a START 4\na  more"]);
@@ -456,11 +476,9 @@ fn multiline_timeout_is_per_stream_and_from_last_line() {
 fn partial_lines_are_joined_across_rounds() {
     let mut rounds = PipelineDriver::new("stage.cri { }");
     let part = |stream: &str, rest: &str| format!("2019-01-01T01:00:00Z {stream} {rest}");
-    let (one, two, other) = (
-        part("stdout", "P one "),
-        part("stdout", "F two"),
-        part("stderr", "F other"),
-    );
+    let one = part("stdout", "P one ");
+    let two = part("stdout", "F two");
+    let other = part("stderr", "F other");
     assert_eq!(
         rounds.run(0, &[&one, &other]),
         (vec!["other".to_owned()], 1, vec![])
@@ -488,7 +506,7 @@ fn partial_lines_are_joined_across_rounds() {
 fn only_joining_stages_queue_lines() {
     let joining = |stages: &str| {
         let arguments: Arguments = decode(&format!("forward_to = []\n{stages}")).unwrap();
-        JoinScope::of(&arguments.stages, &mut true)
+        JoinScope::from_stages(&arguments.stages, &mut true)
     };
     let cri = r#"stage.static_labels { values = { a = "b" } }
         stage.match {
@@ -513,7 +531,10 @@ fn only_joining_stages_queue_lines() {
 fn structured_metadata_tenant_and_pack() {
     let stages = r#"stage.logfmt { mapping = { trace = "", level = "" } }
         stage.structured_metadata { values = { trace = "", pod_name = "pod" } }"#;
-    let out = process(&pipeline(stages).unwrap(), &loki(&["trace=x level=a"]));
+    let out = process_payload(
+        &build_pipeline(stages).unwrap(),
+        &payload_of(&["trace=x level=a"]),
+    );
     let stream = &out.streams()[0];
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(stream.labels.to_string(), r#"{app="shop"}"#);
@@ -521,31 +542,38 @@ fn structured_metadata_tenant_and_pack() {
         stream.entries[0].metadata,
         [pair("pod_name", "p1"), pair("trace", "x")]
     );
+
     let dropped = format!("{stages}\nstage.structured_metadata_drop {{ values = [\"trace\"] }}");
     assert_eq!(
-        entry(&dropped, "trace=x").metadata,
+        process_entry(&dropped, "trace=x").metadata,
         [pair("pod_name", "p1")]
     );
-    let (labels, _) = one(r#"stage.tenant { label = "app" }"#, "x");
+
+    let (labels, _) = process_line(r#"stage.tenant { label = "app" }"#, "x");
     assert_eq!(labels, r#"{__tenant_id__="shop", app="shop", pod="p1"}"#);
     let pack = r#"stage.static_labels { values = { zone = "a" } }
         stage.pack { labels = ["pod", "zone", "none"] }"#;
-    let (labels, text) = one(pack, "x");
+    let (labels, text) = process_line(pack, "x");
     assert_eq!(
         (labels.as_str(), text.as_str()),
         (r#"{app="shop"}"#, r#"{"pod":"p1","zone":"a","_entry":"x"}"#)
     );
+
     let pack = r#"stage.pack { labels = ["pod"] }"#;
-    let (labels, text) = one(pack, "say \"<hi>\"");
+    let (labels, text) = process_line(pack, "say \"<hi>\"");
     assert_eq!(labels, r#"{app="shop"}"#);
     assert_eq!(text, r#"{"pod":"p1","_entry":"say \"\u003chi\u003e\""}"#);
-    assert!(entry(pack, "x").timestamp_nanoseconds > 1_000_000_000);
+    assert!(process_entry(pack, "x").timestamp_nanoseconds > 1_000_000_000);
 }
 
 #[test]
 fn decolorize_truncate_and_luhn_rewrite_text() {
     let coloured = "\u{1b}[31mred\u{1b}[0m and \u{1b}[1;32mgreen\u{1b}[m";
-    assert_eq!(one("stage.decolorize { }", coloured).1, "red and green");
+    assert_eq!(
+        process_line("stage.decolorize { }", coloured).1,
+        "red and green"
+    );
+
     let truncate = r#"stage.truncate {
             rule {
                 limit = "5B"
@@ -558,9 +586,10 @@ fn decolorize_truncate_and_luhn_rewrite_text() {
             }
         }
         stage.labels { values = { truncated = "" } }"#;
-    let (labels, text) = one(truncate, "abcdefgh");
+    let (labels, text) = process_line(truncate, "abcdefgh");
     assert_eq!(text, "ab...");
     assert_eq!(labels, r#"{app="sh", pod="p1", truncated="label,line"}"#);
+
     for (stages, line, expected) in [
         (
             "stage.luhn { }",
@@ -588,16 +617,17 @@ fn decolorize_truncate_and_luhn_rewrite_text() {
             "id=4242424242424242 **REDACTED**",
         ),
     ] {
-        assert_eq!(one(stages, line).1, expected, "{stages}");
+        assert_eq!(process_line(stages, line).1, expected, "{stages}");
     }
-    let out = run(
+
+    let out = run_stages(
         "stage.split_json { }",
         &[r#" [ {"a":1}, "b" ,null] "#, "[1", "[]"],
     );
     assert_eq!(out[0].1, [r#"{"a":1}"#, "\"b\"", "null", "[1"]);
     let pattern = r#"stage.pattern { pattern = "<_> <verb> <_>" }
         stage.labels { values = { verb = "" } }"#;
-    assert!(one(pattern, "x GET /").0.contains("verb=\"GET\""));
+    assert!(process_line(pattern, "x GET /").0.contains("verb=\"GET\""));
 }
 
 #[test]
@@ -615,9 +645,12 @@ fn windows_event_messages_are_parsed() {
     };
     let line =
         r#"{"message": "Hello\r\n there\r\n\r\nKey: value\r\n\r\nLogon:\r\n\tType:\t5\r\n"}"#;
-    assert_eq!(one(&stages("windowsevent"), line).1, "value|5|Hello there");
     assert_eq!(
-        one(&stages("eventlogmessage"), line).1,
+        process_line(&stages("windowsevent"), line).1,
+        "value|5|Hello there"
+    );
+    assert_eq!(
+        process_line(&stages("eventlogmessage"), line).1,
         "value|<no value>|<no value>"
     );
 }
@@ -653,13 +686,14 @@ fn metrics_stage_exposes_metrics() {
                 buckets = [1, 5]
             }
         }"#;
+
     let arguments: Arguments = decode(stages).unwrap();
     let pipeline = StagePipeline::new(&arguments.stages, &mut builder).unwrap();
-    process(
+    process_payload(
         &pipeline,
-        &loki(&["took=0.5 level=error", "took=3s", "took=9"]),
+        &payload_of(&["took=0.5 level=error", "took=3s", "took=9"]),
     );
-    let shown = services.metrics().encode().unwrap();
+    let exposition = services.metrics().encode().unwrap();
     let labels = r#"{component_id="loki.process.metrics",app="shop",pod="p1""#;
     for row in [
         format!("loki_process_custom_lines_total{labels}}} 3"),
@@ -670,17 +704,19 @@ fn metrics_stage_exposes_metrics() {
         labels.replace('{', "loki_process_custom_took_bucket{le=\"5.0\",") + "} 2",
         labels.replace('{', "loki_process_custom_took_bucket{le=\"+Inf\",") + "} 3",
     ] {
-        assert!(shown.contains(&row), "{row} is not in\n{shown}");
+        assert!(exposition.contains(&row), "{row} is not in\n{exposition}");
     }
+
     // Metrics keep their values across a reload.
     let next = StagePipeline::new(&arguments.stages, &mut builder).unwrap();
-    process(&next, &loki(&["x"]));
-    let shown = services.metrics().encode().unwrap();
-    assert!(shown.contains(&format!("lines_total{labels}}} 4")));
+    process_payload(&next, &payload_of(&["x"]));
+    let exposition = services.metrics().encode().unwrap();
+    assert!(exposition.contains(&format!("lines_total{labels}}} 4")));
+
     // Metrics removed from the configuration disappear immediately.
     builder.custom.keep(&["my_last".to_owned()].into());
-    let shown = services.metrics().encode().unwrap();
-    assert!(shown.contains("my_last{") && !shown.contains("loki_process_custom_"));
+    let exposition = services.metrics().encode().unwrap();
+    assert!(exposition.contains("my_last{") && !exposition.contains("loki_process_custom_"));
 }
 
 #[test]
@@ -722,7 +758,7 @@ fn errors_name_the_invalid_argument() {
         ("stage.multiline { firstline = \"\" }", "firstline"),
         ("stage.bogus { }", "bogus"),
     ] {
-        let error = pipeline(stages).err().unwrap_or_default();
+        let error = build_pipeline(stages).err().unwrap_or_default();
         assert!(error.contains(words), "{stages}: {error}");
     }
 }
@@ -738,8 +774,8 @@ fn forgetting_a_label_value_keeps_other_components_counters() {
         drops.count("shop", 1);
     }
     one.forget("shop");
-    let shown = services.metrics().encode().unwrap();
-    let lines = shown.lines();
+    let exposition = services.metrics().encode().unwrap();
+    let lines = exposition.lines();
     let left: Vec<&str> = lines
         .filter(|line| line.starts_with("loki_process_dropped_lines_by_label_total{"))
         .collect();
@@ -759,7 +795,7 @@ fn line_with_many_keys_keeps_each_key_once() {
         stage.structured_metadata { values = { k000001 = "k000000" } }
         stage.structured_metadata { regex = "^k" }"#;
 
-    let metadata = entry(stages, &line).metadata;
+    let metadata = process_entry(stages, &line).metadata;
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(metadata.len(), KEYS);
     assert_eq!(
@@ -775,7 +811,7 @@ fn invalid_regular_expression_names_its_argument_once() {
         ("json", "regex"),
         ("multiline", "firstline"),
     ] {
-        let error = pipeline(&format!("stage.{stage} {{\n{argument} = \"(\"\n}}"))
+        let error = build_pipeline(&format!("stage.{stage} {{\n{argument} = \"(\"\n}}"))
             .err()
             .unwrap();
         assert!(

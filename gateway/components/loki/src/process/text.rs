@@ -15,7 +15,7 @@ use syntax::ByteSize;
 use super::{
     super::now,
     line::{ExtractedValue, PipelineLine},
-    stage::{LineStage, PipelinePass, PipelineStage, StageBuilder, pattern},
+    stage::{LineStage, PipelinePass, PipelineStage, StageBuilder, compile_regex},
 };
 
 /// Replaces the line with an extracted value.
@@ -296,7 +296,7 @@ impl LuhnStage {
             },
             skip: match self.skip_regex.as_str() {
                 "" => None,
-                regex => Some(pattern(regex)?),
+                regex => Some(compile_regex(regex)?),
             },
             source: self.source.clone(),
         })
@@ -307,35 +307,39 @@ impl LuhnRedactor {
     fn redact(&self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut rest = 0;
-        while let Some(start) = text[rest..].find(|letter: char| letter.is_ascii_digit()) {
+        while let Some(start) = text[rest..].find(|character: char| character.is_ascii_digit()) {
             let start = rest + start;
             out.push_str(&text[rest..start]);
+
             let mut digits = String::new();
             // The end of the last digit, and the end of the scanned text.
-            let (mut end, mut over) = (start, start);
-            for (at, letter) in text[start..].char_indices() {
-                let behind = start + at + letter.len_utf8();
-                if letter.is_ascii_digit() {
-                    digits.push(letter);
-                    (end, over) = (behind, behind);
-                } else if self.delimiters.contains(letter) {
-                    over = behind;
+            let mut end = start;
+            let mut scanned = start;
+            for (at, character) in text[start..].char_indices() {
+                let next_offset = start + at + character.len_utf8();
+                if character.is_ascii_digit() {
+                    digits.push(character);
+                    (end, scanned) = (next_offset, next_offset);
+                } else if self.delimiters.contains(character) {
+                    scanned = next_offset;
                 } else {
                     break;
                 }
             }
+
             if digits.len() >= self.digits_min && is_luhn(&digits) && !self.skips(text, start, end)
             {
                 out.push_str(&self.replacement);
                 // Keep the last trailing delimiter.
-                if let Some(last) = text[end..over].chars().next_back() {
+                if let Some(last) = text[end..scanned].chars().next_back() {
                     out.push(last);
                 }
             } else {
-                out.push_str(&text[start..over]);
+                out.push_str(&text[start..scanned]);
             }
-            rest = over;
+            rest = scanned;
         }
+
         out.push_str(&text[rest..]);
         out
     }
@@ -354,7 +358,7 @@ fn is_luhn(digits: &str) -> bool {
         .rev()
         .enumerate()
         .map(
-            |(place, digit)| match (place % 2, u32::from(digit - b'0')) {
+            |(index, digit)| match (index % 2, u32::from(digit - b'0')) {
                 (0, digit) => digit,
                 (_, digit) if digit > 4 => digit * 2 - 9,
                 (_, digit) => digit * 2,

@@ -78,7 +78,7 @@ pub(super) struct TimestampParser {
 #[derive(Default)]
 struct LastTimestamps {
     /// Each stream's index in `last`.
-    places: HashMap<Arc<Labels>, usize>,
+    indices: HashMap<Arc<Labels>, usize>,
     last: Vec<Option<LastTimestamp>>,
 }
 
@@ -124,7 +124,7 @@ impl TimestampFormat {
     fn parse(&self, text: &str, zone: &TimeZone, now: Timestamp) -> Option<i64> {
         match self {
             Self::Units(unit) => text.parse::<i64>().ok()?.checked_mul(*unit),
-            Self::Seconds => seconds(text),
+            Self::Seconds => parse_unix_seconds(text),
             Self::Layout { layout, uses_zone } => {
                 let zone = if *uses_zone { zone } else { &TimeZone::UTC };
                 layout.parse(text, zone, now).ok()
@@ -134,7 +134,7 @@ impl TimestampFormat {
 }
 
 /// Parses Unix seconds with an optional fraction into nanoseconds.
-fn seconds(text: &str) -> Option<i64> {
+fn parse_unix_seconds(text: &str) -> Option<i64> {
     // Go loggers write `1.784541601e+09`.
     if text.contains(['e', 'E']) {
         let since = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
@@ -223,17 +223,17 @@ impl super::stage::PipelineStage for TimestampParser {
         let now = clock::timestamp();
         let parsed: Vec<_> = lines.iter().map(|line| self.parse(line, now)).collect();
         let mut seen = self.seen.lock();
-        if seen.places.len() > STREAMS_MAX {
+        if seen.indices.len() > STREAMS_MAX {
             *seen = LastTimestamps::default();
         }
         // Label sets are interned, so each stream needs only one lookup.
-        let mut places: HashMap<*const Labels, usize> = HashMap::new();
+        let mut indices: HashMap<*const Labels, usize> = HashMap::new();
         for (line, parsed) in lines.iter_mut().zip(parsed) {
-            let place = places.entry(Arc::as_ptr(&line.labels));
-            let place = *place.or_insert_with(|| seen.place(&line.labels));
-            if let Some(next) = self.next(parsed, seen.last[place]) {
+            let index = indices.entry(Arc::as_ptr(&line.labels));
+            let index = *index.or_insert_with(|| seen.stream_index(&line.labels));
+            if let Some(next) = self.next(parsed, seen.last[index]) {
                 line.entry.timestamp_nanoseconds = next.adjusted;
-                seen.last[place] = Some(next);
+                seen.last[index] = Some(next);
             }
         }
         lines
@@ -242,12 +242,12 @@ impl super::stage::PipelineStage for TimestampParser {
 
 impl LastTimestamps {
     /// Returns a stream's index in `last`, adding it if needed.
-    fn place(&mut self, labels: &Arc<Labels>) -> usize {
+    fn stream_index(&mut self, labels: &Arc<Labels>) -> usize {
         let next = self.last.len();
-        let place = *self.places.entry(labels.clone()).or_insert(next);
-        if place == next {
+        let index = *self.indices.entry(labels.clone()).or_insert(next);
+        if index == next {
             self.last.push(None);
         }
-        place
+        index
     }
 }

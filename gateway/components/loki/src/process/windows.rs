@@ -40,13 +40,13 @@ pub struct WindowsEventStage {
 }
 
 /// Returns the extracted value name for a key, or `None` to skip it.
-fn name(
+fn value_name(
     key: &str,
-    can_be: fn(&str) -> bool,
+    is_valid: fn(&str) -> bool,
     extracted: &ExtractedValues,
     [drops_invalid, overwrites]: [bool; 2],
 ) -> Option<String> {
-    let mut name = if can_be(key) {
+    let mut name = if is_valid(key) {
         key.to_owned()
     } else if drops_invalid {
         return None;
@@ -84,7 +84,7 @@ impl LineStage for EventLogMessageStage {
                 continue;
             };
             let settings = [self.drop_invalid_labels, self.overwrite_existing];
-            if let Some(name) = name(key, is_name, values, settings) {
+            if let Some(name) = value_name(key, is_name, values, settings) {
                 values.set_text(&name, value.trim());
             }
         }
@@ -105,7 +105,7 @@ impl WindowsEventStage {
         let key = key.replace(['\t', '\r', '\n', ' '], "");
         let settings = [self.drop_invalid_labels, self.overwrite_existing];
         // As in Alloy, any non-empty key is valid here.
-        if let Some(name) = name(&key, |key| !key.is_empty(), values, settings) {
+        if let Some(name) = value_name(&key, |key| !key.is_empty(), values, settings) {
             let value = value.replace(['\t', '\r', '\n'], "");
             values.set_text(&name, value.trim());
         }
@@ -114,28 +114,30 @@ impl WindowsEventStage {
     fn section(&self, values: &mut ExtractedValues, section: &str) {
         let lines: Vec<&str> = section.split("\r\n").collect();
         let mut prefix = "";
-        let mut at = 0;
-        while let Some(line) = lines.get(at) {
-            at += 1;
+        let mut index = 0;
+        while let Some(line) = lines.get(index) {
+            index += 1;
             let Some((key, value)) = line.split_once(':') else {
                 continue;
             };
             if value.is_empty() {
                 // A section title prefixes the section's keys.
-                if at == 1 {
+                if index == 1 {
                     prefix = key;
                 }
                 continue;
             }
+
             let mut value = value.to_owned();
-            while let Some(next) = lines.get(at)
+            while let Some(next) = lines.get(index)
                 && !next.is_empty()
                 && !next.contains(':')
             {
                 value.push(',');
                 value.push_str(next);
-                at += 1;
+                index += 1;
             }
+
             match prefix {
                 "" => self.set(values, key, &value),
                 prefix => self.set(values, &format!("{prefix}_{key}"), &value),

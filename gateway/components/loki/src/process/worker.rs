@@ -28,7 +28,7 @@ use super::{
     line_overhead,
     pending_blocks::PendingBlocks,
     progress::{QueueProgress, identify_record},
-    run,
+    run_pipeline,
     stage::{PipelinePass, StageMemory},
     stored::{self, RecordProgress, StoredLines},
 };
@@ -201,6 +201,7 @@ impl TenantWorker {
                     }
                 },
             };
+
             let (context, body) = body_of(&self.key, &entry.record)?;
             let lines = StoredLines::read(&body)?;
             let id = identify_record(entry.position, &body);
@@ -218,6 +219,7 @@ impl TenantWorker {
                 loki,
             });
         }
+
         self.open += entries.len() as u64;
         Ok(entries)
     }
@@ -237,6 +239,7 @@ impl TenantWorker {
                 self.progress.add_marker(marker, entry.position);
                 continue;
             }
+
             // Records from before a restart get a fresh timeout, because their continuation may
             // arrive only now.
             let age = entry.record.accepted_at.elapsed().unwrap_or_default();
@@ -263,7 +266,8 @@ impl TenantWorker {
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
     fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
-        let (sets, mut lines) = (Rc::default(), Vec::new());
+        let sets = Rc::default();
+        let mut lines = Vec::new();
         let mut records = Vec::new();
         let round_start = self.next;
         for (position, record_id, loki) in round.records {
@@ -276,7 +280,7 @@ impl TenantWorker {
                     .is_none_or(|held| held.binary_search(&index).is_ok())
             };
             for stream in loki.streams() {
-                lines.extend(PipelineLine::of(stream, &sets, self.next).filter(is_unsent));
+                lines.extend(PipelineLine::from_stream(stream, &sets, self.next).filter(is_unsent));
                 self.next += stream.entries.len();
             }
             records.push((first..self.next, position, record_id));
@@ -285,7 +289,7 @@ impl TenantWorker {
         self.pending_blocks.begin(round_start..self.next, times);
         let memory = StageMemory::Remaining(memory_share(&self.component));
         let mut pass = PipelinePass::new(&mut self.pending_blocks, sets, memory);
-        let loki = run(&self.component.pipeline, lines, &mut pass);
+        let loki = run_pipeline(&self.component.pipeline, lines, &mut pass);
         let mut outcome = BatchOutput {
             effects: self.component.effects(&self.key.tenant, pass),
             loki: Some(loki).filter(|loki| loki.entries() > 0),
@@ -323,25 +327,28 @@ impl TenantWorker {
             done,
         } = outcome;
         let mut payload = loki.unwrap_or_else(|| LokiPayload::new(Vec::new()));
-        let mut with = CommitEffectsConsumer {
+        let mut consumer = CommitEffectsConsumer {
             consumer: self.component.outputs.clone(),
             appends,
             effects,
         };
+
         let mut has_waited = false;
-        while payload.entries() > 0 || !with.appends.is_empty() || !with.effects.is_empty() {
+        while payload.entries() > 0 || !consumer.appends.is_empty() || !consumer.effects.is_empty()
+        {
             let batch = Batch {
                 context: context.clone(),
                 payload: Payload::Loki(payload.clone()),
             };
             let submitted = async {
                 self.component.wait_for_limits().await?;
-                self.intake.submit(&with, batch).await
+                self.intake.submit(&consumer, batch).await
             };
             let refusal = match submitted.await {
                 Ok(_) => break,
                 Err(refusal) => refusal,
             };
+
             let component = self.component.ctx.id();
             match refusal.kind {
                 RefusalKind::Unavailable { retry_after }
@@ -357,9 +364,15 @@ impl TenantWorker {
                 _ => {
                     let lines = payload.entries();
                     tracing::error!(%component, lines, "dropping lines after a permanent error: {refusal}");
-                    let (ctx, reason) = (&self.component.ctx, refusal.reason);
-                    with.effects
-                        .dropped(ctx.id(), Signal::Logs, &context.tenant, reason, lines);
+                    let ctx = &self.component.ctx;
+                    let reason = refusal.reason;
+                    consumer.effects.dropped(
+                        ctx.id(),
+                        Signal::Logs,
+                        &context.tenant,
+                        reason,
+                        lines,
+                    );
                     if lines == 0 {
                         // Without its marker, a round can only be repeated after a restart.
                         break;
@@ -368,6 +381,7 @@ impl TenantWorker {
                 }
             }
         }
+
         done.into_iter().for_each(|position| self.settle(position));
         true
     }

@@ -35,7 +35,8 @@ pub(super) struct SecretFinding {
 
 impl SecretDetector {
     pub(super) fn new(rules: SecretRules) -> Result<Self, KeywordsError> {
-        let (mut words, mut owners) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut owners = Vec::new();
         for (at, rule) in rules.rules.iter().enumerate() {
             words.extend(rule.keywords.iter().map(|word| regex::escape(word)));
             owners.resize(words.len(), at);
@@ -61,7 +62,8 @@ impl SecretDetector {
         for word in self.keywords.matches(line) {
             is_wanted[self.owners[word]] = true;
         }
-        let (mut findings, mut is_late) = (Vec::new(), false);
+        let mut findings = Vec::new();
+        let mut is_late = false;
         let wanted = self.rules.rules.iter().zip(is_wanted);
         for (rule, _) in wanted.filter(|(rule, is_wanted)| *is_wanted && !rule.is_silent) {
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
@@ -78,19 +80,19 @@ impl SecretDetector {
                 findings.append(&mut found);
             }
         }
-        (sort(findings), is_late)
+        (rank_findings(findings), is_late)
     }
 
     fn find_by(&self, rule: &SecretRule, line: &str) -> Vec<SecretFinding> {
         let regex = rule.pattern.as_ref().and_then(|pattern| pattern.regex());
-        let found = regex.map(|regex| matches(regex, rule.group, line));
+        let found = regex.map(|regex| find_matches(regex, rule.group, line));
         // Checks of the whole line run once, however many secrets it has.
         let is_exempt = OnceCell::new();
         let exceptions = rule.exceptions.iter().chain(&self.rules.exceptions);
         let exceptions: Vec<_> = exceptions.map(|it| (it, OnceCell::new())).collect();
         let found = found.into_iter().flatten().filter(|(all, secret)| {
             !secret.is_empty()
-                && (rule.entropy == 0.0 || entropy(secret) > rule.entropy)
+                && (rule.entropy == 0.0 || shannon_entropy(secret) > rule.entropy)
                 && !*is_exempt.get_or_init(|| line.contains(ALLOWED))
                 && !exceptions.iter().any(|(exception, line_matches)| {
                     exception.is_for(secret, all, line, line_matches)
@@ -105,7 +107,7 @@ impl SecretDetector {
 }
 
 /// Returns each match together with its secret part.
-fn matches<'l>(
+fn find_matches<'l>(
     regex: &Regex,
     group: usize,
     line: &'l str,
@@ -126,7 +128,7 @@ fn matches<'l>(
 
 /// Sorts longest first, so that redacting a substring cannot break a longer secret. Drops generic
 /// findings that a specific rule also covers.
-fn sort(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
+fn rank_findings(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
     let is_general = |finding: &SecretFinding| finding.rule.to_lowercase().contains("generic");
     let (general, specific): (Vec<_>, Vec<_>) = findings.iter().partition(|it| is_general(it));
     let covered: Option<HashSet<&str>> = SecretIndex::new(general).map(|index| {
@@ -139,11 +141,11 @@ fn sort(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
             .iter()
             .any(|it| it.secret.contains(&finding.secret)),
     };
-    let kept = findings.iter();
-    let kept = kept.filter(|finding| !(is_general(finding) && is_better(finding)));
-    let mut kept: Vec<SecretFinding> = kept.cloned().collect();
-    kept.sort_by_key(|finding| std::cmp::Reverse(finding.secret.len()));
-    kept
+    let ranked = findings.iter();
+    let ranked = ranked.filter(|finding| !(is_general(finding) && is_better(finding)));
+    let mut ranked: Vec<SecretFinding> = ranked.cloned().collect();
+    ranked.sort_by_key(|finding| std::cmp::Reverse(finding.secret.len()));
+    ranked
 }
 
 impl SecretRule {
@@ -172,7 +174,7 @@ impl CompiledAllowlist {
 }
 
 /// Shannon entropy in bits per byte.
-fn entropy(text: &str) -> f64 {
+fn shannon_entropy(text: &str) -> f64 {
     let mut counts = [0_u32; 256];
     for byte in text.bytes() {
         counts[usize::from(byte)] += 1;
@@ -188,7 +190,7 @@ mod tests {
     use super::{super::rules::built_in, *};
 
     /// Test secrets are assembled at run time so that secret scanners ignore this file.
-    fn found(line: &str) -> Vec<(String, String)> {
+    fn detect_secrets(line: &str) -> Vec<(String, String)> {
         let detector = SecretDetector::new(built_in()).unwrap();
         let (findings, is_late) = detector.find(line, None);
         assert!(!is_late);
@@ -228,7 +230,7 @@ mod tests {
             ),
         ] {
             let line = format!("{before}{secret}{behind}");
-            assert_eq!(found(&line), [(rule.to_owned(), secret)], "{line}");
+            assert_eq!(detect_secrets(&line), [(rule.to_owned(), secret)], "{line}");
         }
     }
 
@@ -243,14 +245,14 @@ mod tests {
             &format!("{key} gitleaks:allow"),
             "",
         ] {
-            assert_eq!(found(line), [], "{line}");
+            assert_eq!(detect_secrets(line), [], "{line}");
         }
     }
 
     #[test]
     fn entropy_is_in_bits_per_byte() {
-        assert_eq!(entropy("aaaa"), 0.0);
-        assert_eq!(entropy("abab"), 1.0);
-        assert_eq!(entropy("abcdefgh"), 3.0);
+        assert_eq!(shannon_entropy("aaaa"), 0.0);
+        assert_eq!(shannon_entropy("abab"), 1.0);
+        assert_eq!(shannon_entropy("abcdefgh"), 3.0);
     }
 }

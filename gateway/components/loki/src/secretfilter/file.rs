@@ -69,7 +69,7 @@ struct AllowlistTable {
 ///
 /// # Errors
 /// Fails if a file is unreadable or invalid.
-pub(super) fn read(path: &str) -> Result<SecretRules, ComponentError> {
+pub(super) fn read_rules(path: &str) -> Result<SecretRules, ComponentError> {
     read_at(Path::new(path), 0)
 }
 
@@ -101,7 +101,7 @@ fn read_at(path: &Path, depth: usize) -> Result<SecretRules, ComponentError> {
         }
         other => read_at(Path::new(other), depth + 1)?,
     };
-    file.on(base).context(name)
+    file.apply_to(base).context(name)
 }
 
 /// Lowercases all table keys.
@@ -119,7 +119,7 @@ fn lowercase_keys(value: Value) -> Value {
 
 impl GitleaksConfig {
     /// Applies this file on top of `rules`. A rule with an existing ID modifies that rule.
-    fn on(self, mut rules: SecretRules) -> Result<SecretRules, ComponentError> {
+    fn apply_to(self, mut rules: SecretRules) -> Result<SecretRules, ComponentError> {
         let disabled = self.extend.disabledrules;
         rules.rules.retain(|rule| !disabled.contains(&rule.name));
         for table in self.rules {
@@ -135,6 +135,7 @@ impl GitleaksConfig {
                 None => rules.rules.push(rule),
             }
         }
+
         for list in self.allowlists.into_iter().chain(self.allowlist) {
             let targets = list.targetrules.clone();
             let Some(exception) = list.exception()? else {
@@ -161,6 +162,7 @@ impl RuleTable {
         if self.id.trim().is_empty() {
             return Err("the rule has no id".into());
         }
+
         let pattern = match self.regex.as_str() {
             "" => None,
             // Log lines have no path, so a rule with a path never matches.
@@ -176,6 +178,7 @@ impl RuleTable {
             )
             .into());
         }
+
         let lists = self.allowlists.into_iter().chain(self.allowlist);
         let exceptions = lists.filter_map(|list| list.exception().transpose());
         let exceptions = exceptions.map(|exception| exception.map(Arc::new));
@@ -230,14 +233,16 @@ impl AllowlistTable {
                 return Err(format!("invalid allowlist regexTarget {other:?}: {known}").into());
             }
         };
-        let speaks_of_files = !self.commits.is_empty() || !self.paths.is_empty();
+
+        let has_file_conditions = !self.commits.is_empty() || !self.paths.is_empty();
         let has_other = !self.regexes.is_empty() || !self.stopwords.is_empty();
-        if !speaks_of_files && !has_other {
+        if !has_file_conditions && !has_other {
             return Err("an allowlist is empty; add a condition or remove the allowlist".into());
         }
-        if !has_other || (needs_all && speaks_of_files) {
+        if !has_other || (needs_all && has_file_conditions) {
             return Ok(None);
         }
+
         let patterns = self.regexes.iter().map(|pattern| LazyRegex::new(pattern));
         let words = self.stopwords.iter().map(String::as_str);
         Ok(Some(CompiledAllowlist {
@@ -253,15 +258,15 @@ impl AllowlistTable {
 mod tests {
     use super::{super::detector::SecretDetector, *};
 
-    fn rules(text: &str) -> Result<SecretRules, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("rules.toml");
+    fn load_rules(text: &str) -> Result<SecretRules, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rules.toml");
         std::fs::write(&path, text).unwrap();
-        read(path.to_str().unwrap()).map_err(|error| error.to_string())
+        read_rules(path.to_str().unwrap()).map_err(|error| error.to_string())
     }
 
-    fn names(text: &str, line: &str) -> Vec<String> {
-        let detector = SecretDetector::new(rules(text).unwrap()).unwrap();
+    fn matching_rules(text: &str, line: &str) -> Vec<String> {
+        let detector = SecretDetector::new(load_rules(text).unwrap()).unwrap();
         let (findings, _) = detector.find(line, None);
         findings.into_iter().map(|finding| finding.rule).collect()
     }
@@ -276,12 +281,12 @@ mod tests {
     #[test]
     fn file_replaces_or_extends_built_in_rules() {
         let line = format!("secret_tok_a1b2c3d4 AKIA{}", "Z7QWERTY2B3C4D5F");
-        assert_eq!(names(OWN, &line), ["own"]);
+        assert_eq!(matching_rules(OWN, &line), ["own"]);
         let more = format!("[extend]\nuseDefault = true\n{OWN}");
-        assert_eq!(names(&more, &line), ["aws-access-token", "own"]);
+        assert_eq!(matching_rules(&more, &line), ["aws-access-token", "own"]);
         let less =
             format!("[extend]\nuseDefault = true\ndisabledRules = ['aws-access-token']\n{OWN}");
-        assert_eq!(names(&less, &line), ["own"]);
+        assert_eq!(matching_rules(&less, &line), ["own"]);
     }
 
     #[test]
@@ -294,10 +299,13 @@ mod tests {
             "[allowlist]\nregexes = ['tok']",
             "[[allowlists]]\ntargetRules = ['own']\ncondition = 'and'\nregexes = ['tok']\nstopwords = ['c3']",
         ] {
-            assert!(names(&format!("{OWN}\n{list}"), line).is_empty(), "{list}");
+            assert!(
+                matching_rules(&format!("{OWN}\n{list}"), line).is_empty(),
+                "{list}"
+            );
         }
         let other = "[[rules.allowlists]]\ncondition = 'AND'\nregexes = ['tok']\npaths = ['a']";
-        assert_eq!(names(&format!("{OWN}\n{other}"), line), ["own"]);
+        assert_eq!(matching_rules(&format!("{OWN}\n{other}"), line), ["own"]);
     }
 
     #[test]
@@ -318,7 +326,7 @@ mod tests {
             ("[extend]\npath = '/nonexistent'", "/nonexistent"),
             ("a = 1\nroot:CANARY", "line 2"),
         ] {
-            let error = rules(text).unwrap_err();
+            let error = load_rules(text).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
             assert!(!error.contains("CANARY"), "{error}");
         }

@@ -41,7 +41,7 @@ impl<'f> SecretIndex<'f> {
 }
 
 /// Replaces every occurrence of the secrets, which are sorted longest first.
-pub(super) fn redact(
+pub(super) fn redact_secrets(
     line: String,
     findings: &[SecretFinding],
     mark: impl Fn(&SecretFinding) -> String,
@@ -62,7 +62,8 @@ pub(super) fn redact(
         }
         spans.push((range, longest));
     }
-    let (mut redacted, mut copied) = (String::new(), 0);
+    let mut redacted = String::new();
+    let mut copied = 0;
     for (range, finding) in spans {
         redacted.push_str(&line[copied..range.start]);
         redacted.push_str(&mark(finding));
@@ -86,7 +87,7 @@ mod tests {
             })
             .collect();
         let line = "ä abcde bcbc abcdefg defg.".to_owned();
-        let redacted = redact(line, &findings, |it| format!("<{}>", it.secret.len()));
+        let redacted = redact_secrets(line, &findings, |it| format!("<{}>", it.secret.len()));
         assert_eq!(redacted, "ä <5> <2><2> <5> <4>.");
     }
 }

@@ -125,23 +125,26 @@ impl fmt::Debug for LazyRegex {
 
 /// Returns the built-in rules. All components share their compiled patterns.
 pub(super) fn built_in() -> SecretRules {
-    static RULES: LazyLock<SecretRules> = LazyLock::new(|| parse(TABLE));
+    static RULES: LazyLock<SecretRules> = LazyLock::new(|| parse_rules(TABLE));
     RULES.clone()
 }
 
-fn parse(table: &str) -> SecretRules {
+fn parse_rules(table: &str) -> SecretRules {
     let mut rules = SecretRules::default();
     let lines = table.lines();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
         match fields[..] {
             ["*", "unless", target, pattern] => {
-                rules.exceptions.push(exception(target, pattern).into());
+                rules
+                    .exceptions
+                    .push(compile_allowlist(target, pattern).into());
             }
             ["", "unless", target, ref pattern @ ..] => {
                 let pattern = pattern.first().copied().unwrap_or_default();
                 if let Some(rule) = rules.rules.last_mut() {
-                    rule.exceptions.push(exception(target, pattern).into());
+                    rule.exceptions
+                        .push(compile_allowlist(target, pattern).into());
                 }
             }
             [name, entropy, keywords, pattern] => rules.rules.push(SecretRule {
@@ -157,7 +160,7 @@ fn parse(table: &str) -> SecretRules {
     rules
 }
 
-fn exception(target: &str, pattern: &str) -> CompiledAllowlist {
+fn compile_allowlist(target: &str, pattern: &str) -> CompiledAllowlist {
     if target == "word" {
         return CompiledAllowlist {
             words: Some(LazyRegex::words(WORDS.split_whitespace())),

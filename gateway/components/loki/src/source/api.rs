@@ -135,6 +135,7 @@ impl graph::Component for Component {
         let Arguments { http, .. } = &self.arguments;
         let tenant = self.arguments.tenant.as_ref();
         let tenant_header = tenant.map_or(Ok(TENANT_HEADER), TenantBlock::name)?;
+
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
             let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
@@ -148,6 +149,7 @@ impl graph::Component for Component {
             )
         });
         let _registration = router.as_ref().map(ShardRouter::register);
+
         let service = PushService {
             identification: http.identification(Some(tenant_header))?,
             router,

@@ -130,13 +130,13 @@ impl graph::Component for Component {
         let tenant = TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };
-        let entrance = PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?;
+        let push_ingest = PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?;
         let rules = self.arguments.relabel_rules.clone();
         let service = FirehoseService {
             access_key: self.arguments.access_key.clone(),
             keeps_time: self.arguments.use_incoming_timestamp,
             labeler: Mutex::new(EntryLabeler::new(BTreeMap::new(), rules)),
-            entrance,
+            push_ingest,
         };
         http.serve(&self.ctx, service, stop).await
     }
@@ -149,7 +149,7 @@ struct FirehoseService {
     access_key: Secret,
     keeps_time: bool,
     labeler: Mutex<EntryLabeler>,
-    entrance: PushIngest,
+    push_ingest: PushIngest,
 }
 
 /// A Firehose delivery request.
@@ -213,71 +213,78 @@ impl HttpRequestHandler for FirehoseService {
             "/awsfirehose/api/v1/push" => {}
             _ => return plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
-        let sent = header(&head.headers, "x-amz-firehose-access-key");
+        let sent = header_text(&head.headers, "x-amz-firehose-access-key");
         if !is_right(&self.access_key, sent.as_bytes()) {
             let text = "access key not provided or incorrect\n";
             return plain(StatusCode::UNAUTHORIZED, text);
         }
         // Firehose retries the request unless the response echoes its ID.
-        let id = header(&head.headers, "x-amz-firehose-request-id");
+        let id = header_text(&head.headers, "x-amz-firehose-request-id");
         match self.ingest(head, body).await {
-            Ok(in_body) => respond(if in_body.is_empty() { id } else { &in_body }, None),
-            Err(refusal) => respond(id, Some(&refusal)),
+            Ok(in_body) => build_response(if in_body.is_empty() { id } else { &in_body }, None),
+            Err(refusal) => build_response(id, Some(&refusal)),
         }
     }
 }
 
-fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
     value.unwrap_or_default()
 }
 
-fn respond(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
-    let mut answer = refusal.map_or_else(|| Response::new(Full::default()), refuse);
+fn build_response(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
+    let mut response = refusal.map_or_else(|| Response::new(Full::default()), refuse);
     let mut body = serde_json::json!({ "requestId": id, "timestamp": now() / 1_000_000 });
     if let Some(refusal) = refusal {
         body["errorMessage"] = refusal.message.as_ref().into();
-        delay(&mut answer, refusal);
+        delay(&mut response, refusal);
         if refusal.reason == AcceptedBatch::OVER_LIMIT {
             // Firehose retries every other error, which would duplicate the stored records.
-            *answer.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
+            *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
         }
     }
-    *answer.body_mut() = Full::new(Bytes::from(body.to_string()));
+    *response.body_mut() = Full::new(Bytes::from(body.to_string()));
     let json = HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(CONTENT_TYPE, json);
-    answer
+    response.headers_mut().insert(CONTENT_TYPE, json);
+    response
 }
 
 impl FirehoseService {
     /// Ingests a request and returns its ID.
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<String, Refusal> {
-        let sender = self.entrance.identify(head).await?;
-        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
-        let refused = |refusal| self.entrance.refused(&tenant, refusal);
+        let sender = self.push_ingest.identify(head).await?;
+        let tenant = sender.tenant.clone();
+        let headers = &head.headers;
+        let refused = |refusal| self.push_ingest.refused(&tenant, refusal);
         let read = self
-            .entrance
+            .push_ingest
             .read_gzip(&tenant, headers, body, BODY_BYTES_MAX);
-        let (body, mut share) = read.await.map_err(refused)?;
-        share.reserve(parsed_size(&body)).map_err(refused)?;
+        let (body, mut reservation) = read.await.map_err(refused)?;
+        reservation.reserve(parsed_size(&body)).map_err(refused)?;
+
         let body = lenient::repair_json(&body);
         if let Cow::Owned(copy) = &body {
-            share.reserve(2 * copy.len() as u64).map_err(refused)?;
+            reservation
+                .reserve(2 * copy.len() as u64)
+                .map_err(refused)?;
         }
         let request: FirehoseRequest<'_> = serde_json::from_str(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
-        let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
+
+        let (lines, undecoded) = self
+            .lines(headers, &request, &mut reservation)
+            .map_err(refused)?;
         // A retry would not fix these records.
-        self.entrance.rejected(&tenant, "malformed", undecoded);
+        self.push_ingest.rejected(&tenant, "malformed", undecoded);
         let lines = LokiPayload::gather(lines);
         if lines.entries() > 0 {
             let context = BatchContext {
                 tenant,
-                reservation: share.keep(),
+                reservation: reservation.keep(),
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
-            self.entrance
+            self.push_ingest
                 .submit(&sender, Batch { context, payload })
                 .await?
                 .within_limits()?;
@@ -290,32 +297,36 @@ impl FirehoseService {
         &self,
         headers: &HeaderMap,
         request: &FirehoseRequest<'_>,
-        share: &mut RequestReservation,
+        reservation: &mut RequestReservation,
     ) -> Result<(Vec<Line>, u64), Refusal> {
         let mut times = UniqueTimestamps::default();
         if self.keeps_time {
-            times.last = nanoseconds(request.timestamp)
+            times.last = to_nanoseconds(request.timestamp)
         } else {
             times.catch_up()
         }
+
         let common = common_labels(headers);
         let mut labeler = self.labeler.lock();
-        let (mut lines, mut undecoded) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut undecoded = 0;
         for record in request.records.iter().flatten() {
             let Some(Ok(data)) = record.data.as_ref().map(|data| STANDARD.decode(&*data.0)) else {
                 undecoded += 1;
                 continue;
             };
-            let (data, held) = (Bytes::from(data), share.bytes());
+            let data = Bytes::from(data);
+            let held = reservation.bytes();
             let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
                 None
             } else {
-                let Some(subscription) = read_subscription(&data, share)? else {
+                let Some(subscription) = read_subscription(&data, reservation)? else {
                     undecoded += 1;
                     continue;
                 };
                 Some(subscription)
             };
+
             let set = labeler.begin();
             common
                 .iter()
@@ -331,14 +342,18 @@ impl FirehoseService {
             let Some(labels) = labeler.finish() else {
                 continue;
             };
+
             let entries = match subscription {
-                Some(subscription) => events(subscription, self.keeps_time, &mut times),
-                None => vec![entry(String::from_utf8_lossy(&data).into(), times.next())],
+                Some(subscription) => event_entries(subscription, self.keeps_time, &mut times),
+                None => vec![new_entry(
+                    String::from_utf8_lossy(&data).into(),
+                    times.next(),
+                )],
             };
             let bytes: usize = entries.iter().map(LokiEntry::memory_size).sum();
-            share.shrink_to(held);
+            reservation.shrink_to(held);
             // The entries are copied when they are grouped by stream.
-            share.reserve((2 * bytes + added_labels_size(&lines, &labels)) as u64)?;
+            reservation.reserve((2 * bytes + added_labels_size(&lines, &labels)) as u64)?;
             lines.extend(entries.into_iter().map(|entry| (labels.clone(), entry)));
         }
         Ok((lines, undecoded))
@@ -347,7 +362,7 @@ impl FirehoseService {
 
 /// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
 /// missing or unused.
-fn events(
+fn event_entries(
     subscription: CloudWatchPayload,
     keeps_time: bool,
     times: &mut UniqueTimestamps,
@@ -355,16 +370,16 @@ fn events(
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
         let time = if has_time {
-            nanoseconds(event.timestamp)
+            to_nanoseconds(event.timestamp)
         } else {
             times.next()
         };
-        entry(event.message, time)
+        new_entry(event.message, time)
     });
     events.collect()
 }
 
-fn entry(line: String, timestamp_nanoseconds: i64) -> LokiEntry {
+fn new_entry(line: String, timestamp_nanoseconds: i64) -> LokiEntry {
     LokiEntry {
         timestamp_nanoseconds,
         line,
@@ -372,7 +387,7 @@ fn entry(line: String, timestamp_nanoseconds: i64) -> LokiEntry {
     }
 }
 
-fn nanoseconds(milliseconds: i64) -> i64 {
+fn to_nanoseconds(milliseconds: i64) -> i64 {
     let unit = lenient::timestamp_unit(milliseconds.unsigned_abs(), lenient::MILLISECOND);
     milliseconds.saturating_mul(unit.cast_signed())
 }
@@ -380,20 +395,22 @@ fn nanoseconds(milliseconds: i64) -> i64 {
 /// Decodes a compressed record. Returns `None` if it is malformed.
 fn read_subscription(
     record: &Bytes,
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<Option<CloudWatchPayload>, Refusal> {
-    let inflated = Codec::Gzip.inflate(record, BODY_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
+    let inflated = Codec::Gzip.inflate(record, BODY_BYTES_MAX, &mut |bytes| {
+        reservation.try_grow(bytes)
+    });
     match inflated {
         Ok(json) => {
-            share.reserve(parsed_size(&json.bytes))?;
+            reservation.reserve(parsed_size(&json.bytes))?;
             let json = lenient::repair_json(&json.bytes);
             if let Cow::Owned(copy) = &json {
-                share.reserve(2 * copy.len() as u64)?;
+                reservation.reserve(2 * copy.len() as u64)?;
             }
             Ok(serde_json::from_str(&json).ok())
         }
         Err(CodecError::Corrupt { .. }) => Ok(None),
-        Err(error) => Err(share.undo(&error)),
+        Err(error) => Err(reservation.undo(&error)),
     }
 }
 
@@ -404,9 +421,9 @@ fn common_labels(headers: &HeaderMap) -> Vec<(String, String)> {
         ("__aws_firehose_source_arn", "x-amz-firehose-source-arn"),
     ]
     .into_iter()
-    .map(|(name, of)| (name.to_owned(), header(headers, of).to_owned()))
+    .map(|(name, of)| (name.to_owned(), header_text(headers, of).to_owned()))
     .collect::<Vec<_>>();
-    let text = header(headers, COMMON_ATTRIBUTES);
+    let text = header_text(headers, COMMON_ATTRIBUTES);
     match serde_json::from_str::<CommonAttributes>(text) {
         Ok(attributes) => labels.extend(
             attributes
@@ -449,7 +466,7 @@ mod tests {
         let found = |keeps_time| {
             let subscription = serde_json::from_str(text).unwrap();
             let mut times = UniqueTimestamps { last: 7_000_000 };
-            let entries = events(subscription, keeps_time, &mut times).into_iter();
+            let entries = event_entries(subscription, keeps_time, &mut times).into_iter();
             entries
                 .map(|entry| entry.timestamp_nanoseconds)
                 .collect::<Vec<_>>()

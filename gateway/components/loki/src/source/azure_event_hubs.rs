@@ -53,9 +53,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     kafka::{
-        consumer_options,
+        consumer_options, parse_assignor,
         records::{ConverterSettings, RecordConverter},
-        strategy,
     },
     labeler::EntryLabeler,
     source_output::SourceOutput,
@@ -190,11 +189,11 @@ impl Arguments {
             return Err(ArgumentError::new("event_hubs", "must not be empty"));
         }
         wanted(&self.event_hubs).map_err(|why| ArgumentError::new("event_hubs", why))?;
-        strategy(&self.assignor).map(drop)
+        parse_assignor(&self.assignor).map(drop)
     }
 
     fn warnings(&self) -> Option<ArgumentWarning> {
-        strategy_warning("assignor", &[strategy(&self.assignor).ok()?])
+        strategy_warning("assignor", &[parse_assignor(&self.assignor).ok()?])
     }
 
     fn cluster(&self) -> Result<ClusterSettings, ComponentError> {
@@ -212,7 +211,7 @@ impl Arguments {
         let labels = self.labels.clone().unwrap_or_else(|| BTreeMap::from([job]));
         let splitter = MessageSplitter::new(!self.disallow_custom_messages);
         ConverterSettings {
-            outlet: SourceOutput::new(ctx, &self.forward_to),
+            output: SourceOutput::new(ctx, &self.forward_to),
             labeler: EntryLabeler::with_job(ctx, &labels, self.relabel_rules.clone()),
             keeps_time: self.use_incoming_timestamp,
             // Publishers cannot choose the tenant.
@@ -256,7 +255,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
-            let (component, stop) = (self.clone(), stop.clone());
+            let component = self.clone();
+            let stop = stop.clone();
             async move { component.read(&stop).await }
         };
         keep_reading(&self.ctx, &stop, read).await;

@@ -223,16 +223,17 @@ impl graph::Component for Component {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
-        let log = self.ctx.services().wal();
-        let positions = PositionStore::open(log, self.ctx.id(), ["nanoseconds"]).await?;
-        let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
+        let wal = self.ctx.services().wal();
+        let positions = PositionStore::open(wal, self.ctx.id(), ["nanoseconds"]).await?;
+        let position = positions.for_key(xxh3_64(zone_id.as_bytes()).max(1))?;
+
         let mut labeler = EntryLabeler::with_job(&self.ctx, labels, RelabelRules::default());
         labeler.begin();
         let zone = ZonePoller {
             api: env::var("ALLOY_CLOUDFLARE_API_URL").unwrap_or_else(|_| API.to_owned()),
             fields: self.arguments.fields()?,
             labels: labeler.finish().unwrap_or_default(),
-            outlet: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
+            output: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
             entries: counter(
                 &self.ctx,
                 "loki_source_cloudflare_target_entries",
@@ -245,14 +246,18 @@ impl graph::Component for Component {
             ),
             component: &self,
         };
+
         let range = self.arguments.pull_range;
         // Without a saved position, start with the latest available range.
         let latest = || unix_time().saturating_sub(DELAY);
-        let left = positions_file::cursors_of_alloy(&self.ctx).await?;
-        let left = left.get(zone_id).and_then(|left| left.parse().ok());
-        let known = position.get().map(|[at]| at).or(left);
-        let known = known.map(Duration::from_nanos);
-        let mut from = known.unwrap_or_else(|| latest().saturating_sub(range));
+        let imported = positions_file::cursors_of_alloy(&self.ctx).await?;
+        let imported = imported
+            .get(zone_id)
+            .and_then(|imported| imported.parse().ok());
+        let saved = position.get().map(|[at]| at).or(imported);
+        let saved = saved.map(Duration::from_nanos);
+        let mut from = saved.unwrap_or_else(|| latest().saturating_sub(range));
+
         while !stop.is_cancelled() {
             let until = from + range;
             let wait = if until > latest() {
@@ -292,7 +297,7 @@ struct ZonePoller<'z> {
     api: String,
     fields: String,
     labels: Arc<Labels>,
-    outlet: SourceOutput,
+    output: SourceOutput,
     entries: Counter,
     last_end: Gauge,
 }
@@ -304,7 +309,7 @@ impl ZonePoller<'_> {
         from: Duration,
         until: Duration,
     ) -> Result<Vec<LokiEntry>, ComponentError> {
-        let parts = parts(from, until, self.component.arguments.workers);
+        let parts = split_range(from, until, self.component.arguments.workers);
         let parts = parts
             .into_iter()
             .map(|(from, until)| self.fetch_range(from, until));
@@ -333,11 +338,13 @@ impl ZonePoller<'_> {
         let url: Uri = address
             .parse()
             .map_err(|_| format!("{address} is not a valid URL"))?;
+
         let token = format!("Bearer {}", arguments.api_token.expose());
         let mut token = HeaderValue::from_str(&token)
             .map_err(|_| "api_token is not a valid HTTP header value".to_owned())?;
         token.set_sensitive(true);
         let headers = HeaderMap::from_iter([(AUTHORIZATION, token)]);
+
         let response = timeout(TIMEOUT, client.get(&url, &headers)).await;
         let (head, mut stream) = response
             .context("Cloudflare did not respond")??
@@ -367,10 +374,12 @@ impl ZonePoller<'_> {
     async fn read_lines(&self, mut body: PooledBody) -> Result<Vec<LokiEntry>, ComponentError> {
         let budget = self.component.ctx.services().memory().limit();
         let bytes_max = budget / 4 / u64::from(self.component.arguments.workers.max(1));
-        let (mut buffer, mut entries, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut buffer = Vec::new();
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while read_more(&mut body, &mut buffer).await? {
             let end = buffer.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
-            for entry in lines(&buffer[..end]) {
+            for entry in parse_lines(&buffer[..end]) {
                 bytes += entry.memory_size() as u64;
                 entries.push(entry);
             }
@@ -384,7 +393,7 @@ impl ZonePoller<'_> {
                 bytes = 0;
             }
         }
-        entries.extend(lines(&buffer));
+        entries.extend(parse_lines(&buffer));
         Ok(entries)
     }
 
@@ -395,25 +404,28 @@ impl ZonePoller<'_> {
             let batch = rest.by_ref().take(BATCH_LINES);
             let batch = batch.map(|entry| (self.labels.clone(), entry));
             let loki = LokiPayload::gather(batch);
-            let (count, is_last) = (loki.entries(), rest.peek().is_none());
+            let count = loki.entries();
+            let is_last = rest.peek().is_none();
             let notes = if is_last {
                 std::mem::take(&mut notes)
             } else {
                 Vec::new()
             };
+
             if count == 0 {
-                for (tally, change) in notes {
-                    tally.add(change);
+                for (counter, change) in notes {
+                    counter.add(change);
                 }
             } else {
                 let attached = AttachedState {
                     notes,
                     ..AttachedState::default()
                 };
-                let forwarded = self.outlet.forward(loki, attached).await;
+                let forwarded = self.output.forward(loki, attached).await;
                 forwarded.unwrap_or_else(PipelineRefused::skip);
                 self.entries.inc_by(count);
             }
+
             if is_last {
                 return;
             }
@@ -433,8 +445,9 @@ async fn read_more(body: &mut PooledBody, buffer: &mut Vec<u8>) -> Result<bool, 
 }
 
 /// Splits a time range into parts of whole seconds.
-fn parts(from: Duration, until: Duration, count: u32) -> Vec<(Duration, Duration)> {
-    let (from, until) = (from.as_secs(), until.as_secs());
+fn split_range(from: Duration, until: Duration, count: u32) -> Vec<(Duration, Duration)> {
+    let from = from.as_secs();
+    let until = until.as_secs();
     let count = u64::from(count).min(until.saturating_sub(from)).max(1);
     let at = |part: u64| Duration::from_secs(from + (until - from) * part / count);
     (0..count).map(|part| (at(part), at(part + 1))).collect()
@@ -446,7 +459,7 @@ struct LogTimestamp {
     start: i64,
 }
 
-fn lines(body: &[u8]) -> Vec<LokiEntry> {
+fn parse_lines(body: &[u8]) -> Vec<LokiEntry> {
     let lines = body.split(|byte| *byte == b'\n');
     let lines = lines.filter(|line| !line.is_empty()).map(|line| {
         let time = serde_json::from_slice::<LogTimestamp>(line);
@@ -465,7 +478,7 @@ mod tests {
 
     use super::*;
 
-    fn arguments(more: &str) -> Result<Arguments, String> {
+    fn decode_arguments(more: &str) -> Result<Arguments, String> {
         decode(&format!(
             "api_token = \"t\"\nzone_id = \"z\"\nforward_to = []\n{more}"
         ))
@@ -474,7 +487,7 @@ mod tests {
     #[test]
     fn field_sets_are_cumulative() {
         let count = |more: &str| {
-            let fields = arguments(more).unwrap().fields().unwrap();
+            let fields = decode_arguments(more).unwrap().fields().unwrap();
             fields.split(',').count()
         };
         let counts = ["default", "minimal", "extended", "all"];
@@ -488,25 +501,25 @@ mod tests {
             "pull_range = \"2h\"",
             "workers = 0",
         ] {
-            assert!(arguments(bad).is_err(), "{bad}");
+            assert!(decode_arguments(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn time_range_is_split_without_gaps() {
         let seconds = Duration::from_secs;
-        let cut = parts(seconds(100), seconds(160), 3);
+        let cut = split_range(seconds(100), seconds(160), 3);
         let expected = [(100, 120), (120, 140), (140, 160)];
         assert_eq!(
             cut,
             expected.map(|(from, until)| (seconds(from), seconds(until)))
         );
-        assert_eq!(parts(seconds(1), seconds(3), 9).len(), 2);
+        assert_eq!(split_range(seconds(1), seconds(3), 9).len(), 2);
     }
 
     #[test]
     fn entries_use_edge_start_timestamp() {
-        let read = lines(b"{\"EdgeStartTimestamp\":7,\"RayID\":\"a\"}\n{\"RayID\":\"b\"}\n");
+        let read = parse_lines(b"{\"EdgeStartTimestamp\":7,\"RayID\":\"a\"}\n{\"RayID\":\"b\"}\n");
         assert_eq!((read.len(), read[0].timestamp_nanoseconds), (2, 7));
         assert!(read[1].timestamp_nanoseconds > 7);
     }

@@ -146,7 +146,7 @@ struct SharedState {
     positions: PositionStore<2>,
     /// Positions imported from Alloy or Promtail, as Unix seconds by container ID.
     imported: HashMap<String, String>,
-    outlet: SourceOutput,
+    output: SourceOutput,
     entries: Counter,
     errors: Counter,
 }
@@ -184,7 +184,7 @@ impl graph::Component for Component {
         let shared = SharedState {
             positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             imported: self.imported().await?,
-            outlet: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
+            output: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
             entries: metric(
                 "loki_source_docker_target_entries",
                 "Log entries read from containers",
@@ -218,8 +218,8 @@ impl Component {
             return Ok(imported);
         }
         let path = &self.arguments.legacy_positions_file;
-        let named = positions_file::named(&self.ctx, path).await?;
-        Ok(positions_file::cursors(named))
+        let named = positions_file::read_named_file(&self.ctx, path).await?;
+        Ok(positions_file::cursors_by_name(named))
     }
 }
 
@@ -241,8 +241,8 @@ mod tests {
 
     #[tokio::test]
     async fn imports_promtail_positions() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("positions.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("positions.yaml");
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-0b1c: \"1767312000\"\n";
         std::fs::write(&path, text).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());

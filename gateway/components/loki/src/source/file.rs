@@ -209,8 +209,10 @@ impl Arguments {
         ];
         let why = "has no effect when decompression is enabled: compressed files are read from the \
              beginning";
-        let asked = from_end.into_iter().filter(|(_, asked)| archives && *asked);
-        asked.map(|(argument, _)| (argument, why)).collect()
+        let enabled = from_end
+            .into_iter()
+            .filter(|(_, enabled)| archives && *enabled);
+        enabled.map(|(argument, _)| (argument, why)).collect()
     }
 
     fn charset(&self) -> Result<Charset, String> {
@@ -255,14 +257,14 @@ impl graph::Component for Component {
                 block.sync_period,
             )?),
             None => {
-                logs.follow(named(&self.arguments.targets)).await?;
+                logs.follow(labeled_paths(&self.arguments.targets)).await?;
                 None
             }
         };
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
-                targets = next(patterns.as_mut()) => logs.follow(named(&targets?)).await?,
+                targets = next_search(patterns.as_mut()) => logs.follow(labeled_paths(&targets?)).await?,
                 () = logs.until_due() => logs.poll_files().await?,
             }
         }
@@ -272,7 +274,7 @@ impl graph::Component for Component {
 }
 
 /// Waits for the next glob search. Never returns if glob matching is disabled.
-async fn next(patterns: Option<&mut GlobSearch>) -> Result<Vec<Target>, ComponentError> {
+async fn next_search(patterns: Option<&mut GlobSearch>) -> Result<Vec<Target>, ComponentError> {
     match patterns {
         Some(patterns) => Ok(patterns.find().await?),
         None => std::future::pending().await,
@@ -282,7 +284,7 @@ async fn next(patterns: Option<&mut GlobSearch>) -> Result<Vec<Target>, Componen
 /// State shared by the tailers of a component.
 struct TailerContext {
     work: TailContext,
-    outlet: SourceOutput,
+    output: SourceOutput,
     metrics: FileSourceMetrics,
     charset: Charset,
     options: tail::TailOptions,
@@ -294,18 +296,18 @@ struct TailerContext {
 
 impl TailerContext {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let places = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
+        let positions = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);
-        let first_run = places.first_run(clock::nanoseconds())?;
-        let pauses = [
+        let first_run = positions.first_run(clock::nanoseconds())?;
+        let poll_intervals = [
             arguments.file_watch.min_poll_frequency,
             arguments.file_watch.max_poll_frequency,
         ];
         let charset = arguments.charset()?;
         Ok(Self {
-            work: TailContext::new(places, pauses),
-            outlet: SourceOutput::new(ctx, &arguments.forward_to),
+            work: TailContext::new(positions, poll_intervals),
+            output: SourceOutput::new(ctx, &arguments.forward_to),
             metrics: FileSourceMetrics::new(ctx),
             options: tail::TailOptions {
                 encoding: charset.encoding,
@@ -334,7 +336,7 @@ impl TailSource for TailerContext {
     }
 
     fn first(&self, path: &str, labels: &Labels) -> StartPosition {
-        let from_end = match self.legacy.of(path, labels) {
+        let from_end = match self.legacy.find_offset(path, labels) {
             Some(Some(offset)) => {
                 let before = self.legacy.before;
                 return StartPosition::At(TailStart::Offset { offset, before });
@@ -352,8 +354,8 @@ impl TailSource for TailerContext {
     }
 
     fn lines(&self, path: &str, labels: &Labels, position: TargetPosition<5>) -> FileLines {
-        let pending = PendingEntries::new(self.outlet.clone(), labels.clone(), position);
-        FileLines::new(pending, self.charset.clone(), self.metrics.of(path))
+        let pending = PendingEntries::new(self.output.clone(), labels.clone(), position);
+        FileLines::new(pending, self.charset.clone(), self.metrics.for_path(path))
     }
 
     fn count(&self, logs: usize) {
@@ -386,7 +388,7 @@ impl LegacyOffsets {
         if !left.is_empty() {
             return Ok(Self::new(left, first_run));
         }
-        let named = positions_file::named(ctx, path).await?;
+        let named = positions_file::read_named_file(ctx, path).await?;
         Ok(Self::new(named, clock::nanoseconds()))
     }
 
@@ -401,7 +403,7 @@ impl LegacyOffsets {
     }
 
     /// Returns the offset for a path. The inner value is `None` if the offset is invalid.
-    fn of(&self, path: &str, labels: &Labels) -> Option<Option<u64>> {
+    fn find_offset(&self, path: &str, labels: &Labels) -> Option<Option<u64>> {
         let offsets = self.offsets.get(path)?;
         // Alloy's keys do not include `filename`.
         let mut labels = labels.clone();
@@ -415,19 +417,19 @@ impl LegacyOffsets {
 }
 
 /// Returns each target's path and entry labels.
-fn named(targets: &[Target]) -> Vec<(String, Labels)> {
+fn labeled_paths(targets: &[Target]) -> Vec<(String, Labels)> {
     let named = targets.iter().filter_map(|target| {
         let path = target.get("__path__").filter(|path| !path.is_empty());
         if path.is_none() {
             tracing::error!("skipping target without a __path__ label");
         }
-        path.map(|path| (path.to_owned(), labels(target, path)))
+        path.map(|path| (path.to_owned(), entry_labels(target, path)))
     });
     named.collect()
 }
 
 /// Returns the labels of a file's entries.
-fn labels(target: &Target, path: &str) -> Labels {
+fn entry_labels(target: &Target, path: &str) -> Labels {
     let shown = target
         .iter()
         .filter(|(name, _)| !name.starts_with(INTERNAL));
@@ -443,10 +445,10 @@ mod tests {
         let text = "positions:\n  /a: \"123\"\n  /bad: \"x\"\n  \
                     ? path: /b\n    labels: '{job=\"x\"}'\n  : \"7\"\n  \
                     ? path: /b\n    labels: '{job=\"y\"}'\n  : \"9\"\n";
-        let legacy = LegacyOffsets::new(positions_file::read(text), 0);
+        let legacy = LegacyOffsets::new(positions_file::parse_entries(text), 0);
         let of = |path, job| {
             let labels = [("filename", path), ("job", job)].into_iter().collect();
-            legacy.of(path, &labels)
+            legacy.find_offset(path, &labels)
         };
         assert_eq!(of("/a", "x"), Some(Some(123)));
         assert_eq!(of("/bad", "x"), Some(None));
@@ -483,7 +485,7 @@ mod tests {
     #[test]
     fn entries_get_target_labels_and_filename() {
         let target = Target::new([("__path__", "/a"), ("job", "x"), ("__meta", "y")]);
-        let labels = labels(&target, "/a");
+        let labels = entry_labels(&target, "/a");
         assert_eq!(labels.to_string(), r#"{filename="/a", job="x"}"#);
     }
 }

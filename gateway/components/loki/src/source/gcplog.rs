@@ -183,10 +183,10 @@ impl graph::Component for Component {
             push,
         } = &self.arguments;
         if let Some(pull) = pull {
-            return pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await;
+            return pull::run_subscriber(&self.ctx, pull, relabel_rules, forward_to, &stop).await;
         }
         match push {
-            Some(push) => push::run(&self.ctx, push, relabel_rules, forward_to, stop).await,
+            Some(push) => push::run_server(&self.ctx, push, relabel_rules, forward_to, stop).await,
             None => Ok(()),
         }
     }

@@ -123,19 +123,19 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let place = ListenAddress::Udp(self.arguments.listen_address.clone());
-        let socket = self.ctx.services().listeners().open(&place).await?;
+        let address = ListenAddress::Udp(self.arguments.listen_address.clone());
+        let socket = self.ctx.services().listeners().open(&address).await?;
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".into());
         };
-        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to)
+
+        let output = SourceOutput::new(&self.ctx, &self.arguments.forward_to)
             .for_default_tenant()
             .without_backpressure();
-        let (mut reader, mut chunks) = (
-            GelfDecoder::new(&self),
-            ChunkAssembler::new(outlet.buffer_charge()),
-        );
+        let mut reader = GelfDecoder::new(&self);
+        let mut chunks = ChunkAssembler::new(output.buffer_charge());
         let mut buffer = vec![0; DATAGRAM_BYTES];
+
         while !stop.is_cancelled() {
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -149,14 +149,15 @@ impl graph::Component for Component {
                     reader.read(&message);
                 }
             }
-            outlet.refused("incomplete", std::mem::take(&mut chunks.lost));
+
+            output.refused("incomplete", std::mem::take(&mut chunks.lost));
             let (lines, drops) = reader.take();
             if lines.entries() > 0 || !drops.is_empty() {
                 let attached = AttachedState {
                     drops,
                     ..AttachedState::default()
                 };
-                let forwarded = outlet.forward(lines, attached).await;
+                let forwarded = output.forward(lines, attached).await;
                 forwarded.unwrap_or_else(PipelineRefused::skip);
             }
         }
@@ -229,6 +230,7 @@ impl GelfDecoder {
                 return;
             }
         };
+
         let line = String::from_utf8_lossy(&plain);
         let line = line.trim_end_matches(['\0', '\n', '\r']);
         let json = standard_fields(&lenient::replace_lone_surrogates(line)).unwrap_or_default();
@@ -238,6 +240,7 @@ impl GelfDecoder {
             .as_u64()
             .and_then(|level| usize::try_from(level).ok());
         let level = level.and_then(|level| LEVELS.get(level)).copied();
+
         let set = self.labeler.begin();
         for (name, value) in [
             ("__gelf_message_level", level.unwrap_or_default()),
@@ -251,6 +254,7 @@ impl GelfDecoder {
             *self.drops.entry("relabel").or_default() += 1;
             return;
         };
+
         self.entries.inc();
         self.times.catch_up();
         let time = json["timestamp"]

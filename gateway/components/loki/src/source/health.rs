@@ -13,7 +13,7 @@ pub(super) struct HealthErrors {
     ctx: ComponentContext,
     /// The health message when there are no errors.
     fine: &'static str,
-    known: Mutex<BTreeMap<String, String>>,
+    errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl HealthErrors {
@@ -21,47 +21,54 @@ impl HealthErrors {
         Self {
             ctx: ctx.clone(),
             fine,
-            known: Mutex::default(),
+            errors: Mutex::default(),
         }
     }
 
     /// Records a source's error. Returns true if it is new and should be logged.
-    pub(super) fn add(&self, place: &str, why: &str) -> bool {
-        let mut known = self.known.lock();
-        if known.get(place).is_some_and(|known| known == why) {
+    pub(super) fn add(&self, source: &str, message: &str) -> bool {
+        let mut errors = self.errors.lock();
+        if errors
+            .get(source)
+            .is_some_and(|previous| previous == message)
+        {
             return false;
         }
-        known.insert(place.to_owned(), why.to_owned());
-        self.report(&known);
+        errors.insert(source.to_owned(), message.to_owned());
+        self.report(&errors);
         true
     }
 
     /// Clears a source's error.
-    pub(super) fn remove(&self, place: &str) {
-        let mut known = self.known.lock();
-        if known.remove(place).is_some() {
-            self.report(&known);
+    pub(super) fn remove(&self, source: &str) {
+        let mut errors = self.errors.lock();
+        if errors.remove(source).is_some() {
+            self.report(&errors);
         }
     }
 
     /// Whether a source has an error.
-    pub(super) fn has(&self, place: &str) -> bool {
-        let known = self.known.lock();
-        known.contains_key(place)
+    pub(super) fn has(&self, source: &str) -> bool {
+        let errors = self.errors.lock();
+        errors.contains_key(source)
     }
 
-    fn report(&self, known: &BTreeMap<String, String>) {
-        self.ctx.report(if known.is_empty() {
+    fn report(&self, errors: &BTreeMap<String, String>) {
+        self.ctx.report(if errors.is_empty() {
             Health::healthy(self.fine)
         } else {
-            Health::unhealthy(sum(known))
+            Health::unhealthy(summarize_errors(errors))
         });
     }
 }
 
-fn sum(known: &BTreeMap<String, String>) -> String {
-    let named: Vec<&str> = known.values().take(NAMED_MAX).map(String::as_str).collect();
-    match known.len().saturating_sub(NAMED_MAX) {
+fn summarize_errors(errors: &BTreeMap<String, String>) -> String {
+    let named: Vec<&str> = errors
+        .values()
+        .take(NAMED_MAX)
+        .map(String::as_str)
+        .collect();
+    match errors.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         others => format!("{}; and {others} more", named.join("; ")),
     }
@@ -73,12 +80,12 @@ mod tests {
 
     #[test]
     fn summary_lists_first_errors_and_counts_the_rest() {
-        let known = |count: usize| {
-            let places = (0..count).map(|number| (number.to_string(), format!("no {number}")));
-            sum(&places.collect())
+        let errors = |count: usize| {
+            let errors = (0..count).map(|number| (number.to_string(), format!("no {number}")));
+            summarize_errors(&errors.collect())
         };
-        assert_eq!(known(1), "no 0");
-        assert_eq!(known(3), "no 0; no 1; no 2");
-        assert_eq!(known(5), "no 0; no 1; no 2; and 2 more");
+        assert_eq!(errors(1), "no 0");
+        assert_eq!(errors(3), "no 0; no 1; no 2");
+        assert_eq!(errors(5), "no 0; no 1; no 2; and 2 more");
     }
 }

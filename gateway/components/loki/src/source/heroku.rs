@@ -127,7 +127,7 @@ impl graph::Component for Component {
         };
         let rules = self.arguments.relabel_rules.clone();
         let service = DrainService {
-            entrance: PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?,
+            push_ingest: PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?,
             keeps_time: self.arguments.use_incoming_timestamp,
             labeler: Mutex::new(EntryLabeler::with_job(&self.ctx, labels, rules)),
             entries: counter(
@@ -147,7 +147,7 @@ impl graph::Component for Component {
 
 /// The request handler.
 struct DrainService {
-    entrance: PushIngest,
+    push_ingest: PushIngest,
     keeps_time: bool,
     labeler: Mutex<EntryLabeler>,
     entries: Counter,
@@ -182,28 +182,32 @@ impl HttpRequestHandler for DrainService {
 
 impl DrainService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let sender = self.entrance.identify(head).await?;
+        let sender = self.push_ingest.identify(head).await?;
         let tenant = sender.tenant.clone();
-        let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
-        let (body, mut share) = read.map_err(refused)?;
-        let lines = self.lines(head.uri.query().unwrap_or_default(), &body, &mut share);
+        let refused = |refusal| self.push_ingest.refused(&tenant, refusal);
+        let read = self.push_ingest.read(&tenant, body, BODY_BYTES_MAX).await;
+        let (body, mut reservation) = read.map_err(refused)?;
+        let lines = self.lines(
+            head.uri.query().unwrap_or_default(),
+            &body,
+            &mut reservation,
+        );
         let (lines, malformed) = lines.map_err(refused)?;
         let count = lines.entries();
         let mut accepted = AcceptedBatch::default();
         if count > 0 {
             let context = BatchContext {
                 tenant: tenant.clone(),
-                reservation: share.keep(),
+                reservation: reservation.keep(),
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(lines);
             accepted = self
-                .entrance
+                .push_ingest
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
-        self.entrance.rejected(&tenant, "malformed", malformed);
+        self.push_ingest.rejected(&tenant, "malformed", malformed);
         self.errors.inc_by(u64::from(malformed > 0));
         self.entries.inc_by(count);
         accepted.within_limits()
@@ -214,14 +218,18 @@ impl DrainService {
         &self,
         query: &str,
         body: &Bytes,
-        share: &mut RequestReservation,
+        reservation: &mut RequestReservation,
     ) -> Result<(LokiPayload, u64), Refusal> {
-        let parameters = parameters(query);
+        let parameters = query_labels(query);
         let mut labeler = self.labeler.lock();
-        let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
+        let mut times = UniqueTimestamps::default();
+        let mut rest = &body[..];
+        let mut lines = Vec::new();
         times.catch_up();
-        let (mut malformed, mut first_error) = (0, None);
-        while let Some(message) = next(&mut rest).transpose() {
+        let mut malformed = 0;
+        let mut first_error = None;
+
+        while let Some(message) = next_message(&mut rest).transpose() {
             let message = match message {
                 Ok(message) => message,
                 Err(error) => {
@@ -230,6 +238,7 @@ impl DrainService {
                     continue;
                 }
             };
+
             let set = labeler.begin();
             for (name, value) in &parameters {
                 set.push(name, value);
@@ -241,15 +250,18 @@ impl DrainService {
             let Some(labels) = labeler.finish() else {
                 continue;
             };
+
             let time = message.time.filter(|_| self.keeps_time);
             let entry = LokiEntry {
                 timestamp_nanoseconds: time.unwrap_or_else(|| times.next()),
                 line: text(message.text),
                 metadata: Vec::new(),
             };
-            share.reserve((2 * entry.memory_size() + added_labels_size(&lines, &labels)) as u64)?;
+            reservation
+                .reserve((2 * entry.memory_size() + added_labels_size(&lines, &labels)) as u64)?;
             lines.push((labels, entry));
         }
+
         match first_error {
             Some(error) if lines.is_empty() => {
                 self.errors.inc();
@@ -261,7 +273,7 @@ impl DrainService {
 }
 
 /// Converts query parameters to labels. Repeated values are joined with commas.
-fn parameters(query: &str) -> Vec<(String, String)> {
+fn query_labels(query: &str) -> Vec<(String, String)> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let decode = |text: &str| {
         let text = text.replace('+', " ");
@@ -279,29 +291,36 @@ fn parameters(query: &str) -> Vec<(String, String)> {
 }
 
 /// Parses the next message and advances `rest`, also past a malformed one.
-fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
+fn next_message<'m>(rest: &mut &'m [u8]) -> Result<Option<DrainMessage<'m>>, String> {
     *rest = rest.trim_ascii_start();
     if rest.is_empty() {
         return Ok(None);
     }
+
     let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let length = std::str::from_utf8(&rest[..digits]).ok();
     let length: Option<usize> = length.and_then(|length| length.parse().ok());
     let length = length.filter(|_| rest.get(digits) == Some(&b' '));
     let message = length.and_then(|length| rest[digits + 1..].split_at_checked(length));
-    let Some((message, behind)) = message else {
+    let Some((message, remainder)) = message else {
         // Heroku ends each message with a newline, so the next one probably starts there.
         let end = rest.iter().position(|byte| *byte == b'\n');
         *rest = &rest[end.unwrap_or(rest.len())..];
         return Err("message does not start with its length".to_owned());
     };
-    *rest = behind;
+    *rest = remainder;
+
     let mut fields = message.splitn(7, |byte| *byte == b' ');
     let mut field = || {
         let field = fields.next()?;
         std::str::from_utf8(field).ok()
     };
-    let (_, time, host, app, process, id) = (field(), field(), field(), field(), field(), field());
+    let _ = field();
+    let time = field();
+    let host = field();
+    let app = field();
+    let process = field();
+    let id = field();
     let text = fields.next().ok_or("message has too few fields")?;
     let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
     let time = time.map(SystemTime::from);
@@ -322,17 +341,19 @@ mod tests {
 
     use super::*;
 
-    fn framed(message: &str) -> String {
+    fn with_length_prefix(message: &str) -> String {
         format!("{} {message}", message.len())
     }
 
     #[test]
     fn parses_length_prefixed_messages() {
-        let one = framed("<190>1 2022-06-13T14:52:23.621815+00:00 host app web.1 - GET  /\n");
-        let two = framed("<158>1 2022-06-13T14:52:24+00:00 host heroku router - at=info");
+        let one =
+            with_length_prefix("<190>1 2022-06-13T14:52:23.621815+00:00 host app web.1 - GET  /\n");
+        let two =
+            with_length_prefix("<158>1 2022-06-13T14:52:24+00:00 host heroku router - at=info");
         let both = one + &two;
         let mut rest = both.as_bytes();
-        let message = next(&mut rest).unwrap().unwrap();
+        let message = next_message(&mut rest).unwrap().unwrap();
         let expected = DrainMessage {
             time: Some(1_655_131_943_621_815_000),
             host: "host",
@@ -342,9 +363,9 @@ mod tests {
             text: b"GET  /",
         };
         assert_eq!(message, expected);
-        let message = next(&mut rest).unwrap().unwrap();
+        let message = next_message(&mut rest).unwrap().unwrap();
         assert_eq!((message.process, message.text), ("router", &b"at=info"[..]));
-        assert_eq!(next(&mut rest), Ok(None));
+        assert_eq!(next_message(&mut rest), Ok(None));
     }
 
     #[test]
@@ -357,13 +378,13 @@ mod tests {
             "99999999999999999999999 a",
             "0 ",
         ] {
-            assert!(next(&mut bad.as_bytes()).is_err(), "{bad}");
+            assert!(next_message(&mut bad.as_bytes()).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn query_parameters_become_labels() {
-        let found = parameters("a=1&b%20c=x+y&a=2&");
+        let found = query_labels("a=1&b%20c=x+y&a=2&");
         let expected = [
             ("__heroku_drain_param_a", "1,2"),
             ("__heroku_drain_param_b c", "x y"),
@@ -378,10 +399,10 @@ mod tests {
             message in "(<190>1 2024-03-05T14:07:09Z )?[-aä0-9<> \n]{0,30}",
             garbage in "[0-9]{0,22} ?.{0,8}",
         ) {
-            let body = framed(&message) + &garbage;
+            let body = with_length_prefix(&message) + &garbage;
             let mut rest = body.as_bytes();
             let mut previous_length = rest.len();
-            while let Ok(Some(_)) = next(&mut rest) {
+            while let Ok(Some(_)) = next_message(&mut rest) {
                 prop_assert!(rest.len() < previous_length);
                 previous_length = rest.len();
             }

@@ -162,7 +162,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let log = self.ctx.services().wal().clone();
         let positions = PositionStore::open(&log, self.ctx.id(), journal_cursor::NAMES).await?;
-        let position = positions.of(KEY)?;
+        let position = positions.for_key(KEY)?;
         let known = position.get().map(JournalCursor);
         let start = match (known, &self.arguments.legacy_position) {
             (Some(known), _) => Some(known),
@@ -204,6 +204,7 @@ impl Component {
         };
         let is_young =
             |cursor: &JournalCursor| Duration::from_micros(cursor.microseconds()) >= oldest;
+
         let mut command = Command::new("journalctl");
         // Without `--merge`, `--follow` omits entries from earlier boots.
         command.args(["--follow", "--merge", "--no-tail", "--no-pager", "--quiet"]);
@@ -226,6 +227,7 @@ impl Component {
             }
         }
         command.args(arguments.matches.split_whitespace());
+
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -248,7 +250,7 @@ impl LegacyPosition {
         &self,
         ctx: &ComponentContext,
     ) -> Result<Option<JournalCursor>, ComponentError> {
-        Ok(self.find(positions_file::named(ctx, &self.file).await?))
+        Ok(self.find(positions_file::read_named_file(ctx, &self.file).await?))
     }
 
     fn find(&self, entries: Vec<positions_file::PositionEntry>) -> Option<JournalCursor> {
@@ -279,7 +281,7 @@ struct ErrorLabels {
 struct JournalConverter {
     format_as_json: bool,
     labeler: EntryLabeler,
-    outlet: SourceOutput,
+    output: SourceOutput,
     position: TargetPosition<8>,
     /// The last ingested entry, which `journalctl` outputs again.
     taken: Option<JournalCursor>,
@@ -301,6 +303,7 @@ impl JournalConverter {
         let mut labels = arguments.labels.clone();
         let job = || ctx.id().to_string();
         labels.entry("job".to_owned()).or_insert_with(job);
+
         let errors: Family<ErrorLabels, Counter> = ctx.services().metrics().family(
             "loki_source_journal_target_parsing_errors",
             "Journal entries that were dropped because they have no message or no labels",
@@ -313,10 +316,11 @@ impl JournalConverter {
             };
             errors.get_or_create(&labels).clone()
         };
+
         Self {
             format_as_json: arguments.format_as_json,
             labeler: EntryLabeler::new(labels, arguments.relabel_rules.clone()),
-            outlet: SourceOutput::new(ctx, &arguments.forward_to),
+            output: SourceOutput::new(ctx, &arguments.forward_to),
             position,
             taken,
             name: String::new(),
@@ -333,13 +337,15 @@ impl JournalConverter {
 
     /// Reads until end of input. Each batch is on disk before the next is read.
     async fn read(mut self, mut from: ChildStdout) -> io::Result<()> {
-        let (mut export, mut entry) = (ExportDecoder::default(), JournalEntry::default());
+        let mut export = ExportDecoder::default();
+        let mut entry = JournalEntry::default();
         loop {
             if available::read(&mut from, export.buffer()).await? == 0 {
                 return Ok(());
             }
             read_more(&mut from, export.buffer(), BATCH_BYTES);
-            let (mut lines, mut last) = (Vec::new(), None);
+            let mut lines = Vec::new();
+            let mut last = None;
             while export.next(&mut entry) {
                 let is_known = entry.cursor.is_some() && entry.cursor == self.taken.take();
                 if !is_known {
@@ -355,10 +361,11 @@ impl JournalConverter {
     async fn forward(&mut self, loki: LokiPayload, last: Option<JournalCursor>) {
         let notes = last.map(|cursor| self.position.to(cursor.0));
         let notes = notes.unwrap_or_default();
-        let (lines, drops) = (loki.entries(), std::mem::take(&mut self.drops));
+        let lines = loki.entries();
+        let drops = std::mem::take(&mut self.drops);
         if lines == 0 && drops.is_empty() {
-            for (tally, change) in notes {
-                tally.add(change);
+            for (counter, change) in notes {
+                counter.add(change);
             }
             return;
         }
@@ -367,7 +374,7 @@ impl JournalConverter {
             drops,
             ..AttachedState::default()
         };
-        let forwarded = self.outlet.forward(loki, attached).await;
+        let forwarded = self.output.forward(loki, attached).await;
         forwarded.unwrap_or_else(PipelineRefused::skip);
         self.lines.inc_by(lines);
     }
@@ -376,7 +383,7 @@ impl JournalConverter {
     fn line(&mut self, entry: &mut JournalEntry) -> Option<(Arc<Labels>, batch::LokiEntry)> {
         let fields = &mut entry.fields;
         let line = if self.format_as_json {
-            json(fields)
+            encode_json(fields)
         } else {
             fields.get("MESSAGE").to_owned()
         };
@@ -384,6 +391,7 @@ impl JournalConverter {
             self.without_message.inc();
             return self.dropped("no_message");
         }
+
         let has_rules = self.labeler.has_rules();
         let set = self.labeler.begin();
         if has_rules {
@@ -408,6 +416,7 @@ impl JournalConverter {
             self.without_labels.inc();
             return self.dropped("empty_labels");
         }
+
         let microseconds = entry.cursor.map_or(0, JournalCursor::microseconds);
         let line = batch::LokiEntry {
             timestamp_nanoseconds: i64::try_from(microseconds.saturating_mul(1000))
@@ -431,11 +440,11 @@ impl JournalConverter {
 fn has_journal(id: &str, folders: &[&str]) -> bool {
     let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut folders = folders.iter();
-    is_id && folders.any(|folder| Path::new(folder).join(id).is_dir())
+    is_id && folders.any(|directory| Path::new(directory).join(id).is_dir())
 }
 
 /// Encodes fields as a JSON object, sorted by name.
-fn json(fields: &mut LabelSet) -> String {
+fn encode_json(fields: &mut LabelSet) -> String {
     fields.settle();
     let members = fields
         .iter()
@@ -468,22 +477,24 @@ mod tests {
         };
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-journal: s=1;i=2;b=3;m=4;t=5;x=6\n";
         assert_eq!(
-            legacy.find(positions_file::read(text)),
+            legacy.find(positions_file::parse_entries(text)),
             JournalCursor::parse("s=1;i=2;b=3;m=4;t=5;x=6")
         );
         assert_eq!(
-            legacy.find(positions_file::read("positions:\n  cursor-other: s=1\n")),
+            legacy.find(positions_file::parse_entries(
+                "positions:\n  cursor-other: s=1\n"
+            )),
             None
         );
     }
 
     #[test]
     fn machine_id_filter_needs_a_matching_journal() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().to_str().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().to_str().unwrap();
         let id = "0b9fd9599a694576815d42c2598330b3";
         assert!(!has_journal(id, &[path]));
-        std::fs::create_dir(folder.path().join(id)).unwrap();
+        std::fs::create_dir(directory.path().join(id)).unwrap();
         assert!(has_journal(id, &["/nowhere", path]));
         assert!(!has_journal("", &[path]));
         assert!(!has_journal("uninitialized", &[path]));
@@ -495,7 +506,7 @@ mod tests {
             .into_iter()
             .collect();
         assert_eq!(
-            json(&mut fields),
+            encode_json(&mut fields),
             r#"{"MESSAGE":"a \u003cb\u003e","PRIORITY":"7"}"#
         );
     }

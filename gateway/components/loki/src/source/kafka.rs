@@ -210,14 +210,14 @@ impl Arguments {
             return Err(ArgumentError::new("topics", "must not be empty"));
         }
         wanted(&self.topics).map_err(|why| ArgumentError::new("topics", why))?;
-        strategy(&self.assignor).map(drop)
+        parse_assignor(&self.assignor).map(drop)
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut warnings = self.authentication.tls().map_or_else(Vec::new, |tls| {
             tls_warnings("authentication", &tls.server_name, &tls.min_version, "")
         });
-        if let Ok(strategy) = strategy(&self.assignor) {
+        if let Ok(strategy) = parse_assignor(&self.assignor) {
             warnings.extend(strategy_warning("assignor", &[strategy]));
         }
         warnings
@@ -246,7 +246,7 @@ impl Arguments {
 }
 
 /// Parses the `assignor` argument.
-pub(super) fn strategy(assignor: &str) -> Result<AssignmentStrategy, ArgumentError> {
+pub(super) fn parse_assignor(assignor: &str) -> Result<AssignmentStrategy, ArgumentError> {
     let strategy = match assignor {
         "" => Some(AssignmentStrategy::Range),
         name => AssignmentStrategy::named(name),
@@ -273,7 +273,7 @@ pub(super) fn consumer_options(
         group: group.to_owned(),
         instance: None,
         wanted: wanted(topics)?,
-        strategies: vec![strategy(assignor)?],
+        strategies: vec![parse_assignor(assignor)?],
         session_timeout: Duration::from_secs(10),
         heartbeat_interval: Duration::from_secs(3),
         rebalance_timeout: Duration::from_secs(60),
@@ -320,7 +320,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
-            let (component, stop) = (self.clone(), stop.clone());
+            let component = self.clone();
+            let stop = stop.clone();
             async move { component.read(&stop).await }
         };
         keep_reading(&self.ctx, &stop, read).await;
@@ -336,7 +337,7 @@ impl Component {
         let Self { arguments, ctx } = self;
         let rules = arguments.relabel_rules.clone();
         let settings = ConverterSettings {
-            outlet: SourceOutput::new(ctx, &arguments.forward_to),
+            output: SourceOutput::new(ctx, &arguments.forward_to),
             labeler: EntryLabeler::with_job(ctx, &arguments.labels, rules),
             keeps_time: arguments.use_incoming_timestamp,
             tenant_header: arguments.tenant_header.clone(),
@@ -362,7 +363,7 @@ mod tests {
 
     use super::*;
 
-    fn check(more: &str) -> Result<(), String> {
+    fn check_arguments(more: &str) -> Result<(), String> {
         let text = format!("brokers = [\"a:9092\"]\nforward_to = []\n{more}");
         let arguments = decode::<Arguments>(&text)?;
         arguments.options().map_err(|error| error.to_string())?;
@@ -384,8 +385,9 @@ mod tests {
             &sasl("user = \"a\"\npassword = \"b\"\nmechanism = \"SCRAM-SHA-512\"\nuse_tls = true"),
             "topics = [\"a\"]\nauthentication {\ntype = \"ssl\"\ntls_config {\ninsecure_skip_verify = true\n}\n}",
         ] {
-            assert_eq!(check(good), Ok(()), "{good}");
+            assert_eq!(check_arguments(good), Ok(()), "{good}");
         }
+
         for (bad, part) in [
             ("topics = []", "must not be empty"),
             ("topics = [\"\"]", "empty name"),
@@ -398,9 +400,10 @@ mod tests {
             (&sasl("mechanism = \"GSSAPI\""), "SCRAM-SHA-256"),
             (&sasl("mechanism = \"OAUTHBEARER\""), "oauth_config"),
         ] {
-            let error = check(bad).unwrap_err();
+            let error = check_arguments(bad).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
         }
+
         let error = decode::<Arguments>("brokers = [\"a\"]\nforward_to = []\ntopics = [\"a\"]");
         assert!(error.unwrap_err().contains("host:port"));
     }

@@ -33,7 +33,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     health::HealthErrors,
-    pods::{Container, NamedContainer, TailerOptions, TailerState, named, targets},
+    pods::{
+        Container, NamedContainer, TailerOptions, TailerState, name_containers, reader_targets,
+    },
 };
 use crate::LogsReceiver;
 
@@ -78,7 +80,8 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
-        let (mut containers, mut faults) = (Vec::new(), Vec::new());
+        let mut containers = Vec::new();
+        let mut faults = Vec::new();
         for target in &arguments.targets {
             match Container::new(target, ctx.id(), false) {
                 Ok(container) => containers.push((container, target.clone())),
@@ -86,7 +89,7 @@ impl graph::Component for Component {
             }
         }
         Ok(Self {
-            containers: named(containers),
+            containers: name_containers(containers),
             arguments,
             faults,
             ctx,
@@ -118,9 +121,9 @@ impl graph::Component for Component {
             clustering: self.arguments.clustering.as_ref(),
             health: &health,
         };
-        let kept = self.ctx.reload_state::<TailerState>();
-        let mut readers = kept.readers(&self.ctx, options).await?;
-        readers.set(targets(&self.containers)).await;
+        let state = self.ctx.reload_state::<TailerState>();
+        let mut readers = state.readers(&self.ctx, options).await?;
+        readers.set(reader_targets(&self.containers)).await;
         readers.run(&stop).await
     }
 }

@@ -33,7 +33,7 @@ use kube::Client;
 use kubernetes::ServerArguments;
 use line::LineFormat;
 use parking_lot::{Mutex, MutexGuard};
-use support::{ArgumentError, scrape::status::moment, sharding::ClusteringBlock};
+use support::{ArgumentError, scrape::status::format_time, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 use watch::NamespaceEventWatch;
@@ -113,7 +113,7 @@ type LastEventTimes = Arc<Mutex<BTreeMap<String, u64>>>;
 struct EventSource {
     arguments: Arguments,
     client: Client,
-    outlet: SourceOutput,
+    output: SourceOutput,
     wal: wal::Wal,
     /// Value of the `instance` label.
     instance: Arc<str>,
@@ -172,7 +172,7 @@ impl graph::Component for Component {
             let time = (*time > 0).then(|| UNIX_EPOCH + Duration::from_nanos(*time));
             let mut shown = Object::default();
             shown.insert("namespace", Value::from(&**namespace));
-            shown.insert("last_event_timestamp", Value::from(moment(time)));
+            shown.insert("last_event_timestamp", Value::from(format_time(time)));
             ("event_controller", shown)
         });
         shown.collect()
@@ -182,7 +182,7 @@ impl graph::Component for Component {
         let arguments = &self.arguments;
         let events = EventSource {
             client: arguments.client.access()?.connect(Arc::new(())).await?,
-            outlet: SourceOutput::new(&self.ctx, &arguments.forward_to),
+            output: SourceOutput::new(&self.ctx, &arguments.forward_to),
             wal: self.ctx.services().wal().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
@@ -190,9 +190,9 @@ impl graph::Component for Component {
             left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };
-        let kept = self.ctx.reload_state::<EventReaderState>().0.clone();
+        let state = self.ctx.reload_state::<EventReaderState>().0.clone();
         let clustering = arguments.clustering.as_ref();
-        let readers = ReaderManager::new(&self.ctx, Arc::new(events), kept, clustering);
+        let readers = ReaderManager::new(&self.ctx, Arc::new(events), state, clustering);
         let mut readers = readers.await?;
         let mut namespaces = arguments.namespaces.clone();
         if namespaces.is_empty() {

@@ -72,15 +72,15 @@ impl EntryLabeler {
 
     /// Applies the rules and removes internal labels. Returns `None` if a rule drops the entry.
     pub(super) fn finish(&mut self) -> Option<Arc<Labels>> {
-        if let Some((seen, made)) = &self.known
+        if let Some((seen, labels)) = &self.known
             && seen.iter().eq(self.set.iter())
         {
-            return made.clone();
+            return labels.clone();
         }
         let seen = self.set.clone();
-        let made = self.apply();
-        self.known = Some((seen, made.clone()));
-        made
+        let labels = self.apply();
+        self.known = Some((seen, labels.clone()));
+        labels
     }
 
     fn apply(&mut self) -> Option<Arc<Labels>> {

@@ -27,7 +27,7 @@ pub(super) struct PendingLine<const N: usize> {
 
 /// The buffered entries of one stream, and its committed position.
 pub(super) struct PendingEntries<const N: usize> {
-    outlet: SourceOutput,
+    output: SourceOutput,
     labels: Labels,
     position: TargetPosition<N>,
     lines: Vec<PendingLine<N>>,
@@ -36,10 +36,10 @@ pub(super) struct PendingEntries<const N: usize> {
 }
 
 impl<const N: usize> PendingEntries<N> {
-    pub(super) fn new(outlet: SourceOutput, labels: Labels, position: TargetPosition<N>) -> Self {
+    pub(super) fn new(output: SourceOutput, labels: Labels, position: TargetPosition<N>) -> Self {
         Self {
-            charge: outlet.buffer_charge(),
-            outlet,
+            charge: output.buffer_charge(),
+            output,
             labels,
             position,
             lines: Vec::new(),
@@ -98,7 +98,7 @@ impl<const N: usize> PendingEntries<N> {
             entries: entries.collect(),
         };
         let loki = LokiPayload::new(vec![stream]);
-        let forwarded = self.outlet.forward(loki, attached).await;
+        let forwarded = self.output.forward(loki, attached).await;
         forwarded.unwrap_or_else(PipelineRefused::skip);
         let taken = self.lines.len();
         self.clear();

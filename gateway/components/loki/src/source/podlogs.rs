@@ -38,7 +38,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     health::HealthErrors,
-    pods::{NamedContainer, PodLogSource, TailerOptions, TailerState, named, targets},
+    pods::{
+        NamedContainer, PodLogSource, TailerOptions, TailerState, name_containers, reader_targets,
+    },
     readers::ReaderManager,
 };
 use crate::LogsReceiver;
@@ -185,14 +187,14 @@ impl graph::Component for Component {
             clustering: self.arguments.clustering.as_ref(),
             health: &health,
         };
-        let kept = self.ctx.reload_state::<TailerState>();
-        let mut readers = kept.readers(&self.ctx, options).await?;
-        let board = Arc::new(WatchStatus::default());
+        let state = self.ctx.reload_state::<TailerState>();
+        let mut readers = state.readers(&self.ctx, options).await?;
+        let status = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
-        let cluster = self.watch(&board, &mut tasks).await?;
+        let cluster = self.watch(&status, &mut tasks).await?;
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.follow(&cluster, (&board, &health), &mut readers) => return Err(failed.into()),
+            failed = self.follow(&cluster, (&status, &health), &mut readers) => return Err(failed.into()),
             _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
         }
         readers.end().await;
@@ -204,13 +206,13 @@ impl Component {
     /// Starts watching `PodLogs` resources, namespaces and pods.
     async fn watch(
         &self,
-        board: &Arc<WatchStatus>,
+        status: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
     ) -> Result<PodLogsWatches, ComponentError> {
         let connection = &ApiServerConnection::to(&self.arguments.client.access()?).await?;
         let mut watches = WatchFactory {
             connection,
-            board,
+            watch_status: status,
             tasks,
         };
         let events = WatchEventCounters::default();
@@ -233,30 +235,31 @@ impl Component {
     async fn follow(
         &self,
         cluster: &PodLogsWatches,
-        (board, health): (&WatchStatus, &HealthErrors),
+        (status, health): (&WatchStatus, &HealthErrors),
         readers: &mut ReaderManager<PodLogSource, 3>,
     ) -> String {
         loop {
             let snapshot = tokio::select! {
                 biased;
                 snapshot = cluster.snapshot() => snapshot,
-                () = board.changed() => {
+                () = status.changed() => {
                     // A watch failed before the initial lists completed.
-                    report(health, board.problem());
+                    report_problem(health, status.problem());
                     continue;
                 }
             };
+
             let keeps_meta = self.arguments.preserve_discovered_labels;
             let (containers, reports) = snapshot.find(&self.namespaces, keeps_meta);
             drop(snapshot);
             let mut errors = reports.iter().filter_map(ReconcileReport::problem);
-            report(health, board.problem().or_else(|| errors.next_back()));
-            let containers = named(containers);
-            readers.set(targets(&containers)).await;
+            report_problem(health, status.problem().or_else(|| errors.next_back()));
+            let containers = name_containers(containers);
+            readers.set(reader_targets(&containers)).await;
             *self.found.lock() = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;
-                board.changed().await;
+                status.changed().await;
             };
             tokio::select! {
                 () = changed => {}
@@ -267,7 +270,7 @@ impl Component {
 }
 
 /// Reports an error of the resources or the watches in the component's health.
-fn report(health: &HealthErrors, problem: Option<String>) {
+fn report_problem(health: &HealthErrors, problem: Option<String>) {
     match problem {
         Some(problem) => drop(health.add("", &problem)),
         None => health.remove(""),
@@ -298,6 +301,7 @@ mod tests {
             let error = decode(text).map(drop).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
         }
+
         let text = "selector {
             match_labels = { app = \"web\" }
             match_expression {

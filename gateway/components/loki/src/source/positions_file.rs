@@ -40,7 +40,8 @@ pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry
     let path = storage.join(&**ctx.id()).join("positions.yml");
     let entries = read_file(&path).await?;
     if !entries.is_empty() {
-        let (component, path) = (ctx.id(), path.display());
+        let component = ctx.id();
+        let path = path.display();
         tracing::info!(%component, "targets without a saved position resume from Alloy's positions in {path}");
     }
     Ok(entries)
@@ -53,11 +54,11 @@ pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<PositionEntry
 pub(super) async fn cursors_of_alloy(
     ctx: &ComponentContext,
 ) -> Result<HashMap<String, String>, ComponentError> {
-    Ok(cursors(of_alloy(ctx).await?))
+    Ok(cursors_by_name(of_alloy(ctx).await?))
 }
 
 /// Returns the cursors by name.
-pub(super) fn cursors(entries: Vec<PositionEntry>) -> HashMap<String, String> {
+pub(super) fn cursors_by_name(entries: Vec<PositionEntry>) -> HashMap<String, String> {
     let cursors = entries.into_iter().filter_map(|entry| {
         let name = entry.name.strip_prefix(CURSOR)?;
         Some((name.to_owned(), entry.value))
@@ -69,7 +70,7 @@ pub(super) fn cursors(entries: Vec<PositionEntry>) -> HashMap<String, String> {
 ///
 /// # Errors
 /// Fails if the file exists but cannot be read.
-pub(super) async fn named(
+pub(super) async fn read_named_file(
     ctx: &ComponentContext,
     path: &str,
 ) -> Result<Vec<PositionEntry>, ComponentError> {
@@ -92,9 +93,10 @@ async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, ComponentError> {
     match tokio::fs::read(path).await {
         Ok(text) => {
             let text = String::from_utf8_lossy(&text);
-            let entries = read(&text);
+            let entries = parse_entries(&text);
             if is_corrupt(&text) {
-                let (count, path) = (entries.len(), path.display());
+                let count = entries.len();
+                let path = path.display();
                 tracing::warn!(
                     "{path} is corrupt after its first {count} positions; the remaining \
                      targets are read from the beginning"
@@ -120,11 +122,12 @@ fn is_corrupt(text: &str) -> bool {
 }
 
 /// Parses a positions file. For a truncated file, returns the entries before the cut.
-pub(super) fn read(text: &str) -> Vec<PositionEntry> {
+pub(super) fn parse_entries(text: &str) -> Vec<PositionEntry> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut next = move || Some(parser.next_event()?.ok()?.0);
     let mut entries = Vec::new();
+
     // Skip to the `positions` key.
     while let Some(event) = next() {
         if matches!(&event, Event::Scalar(name, ..) if name == "positions") {
@@ -134,6 +137,7 @@ pub(super) fn read(text: &str) -> Vec<PositionEntry> {
     if !matches!(next(), Some(Event::MappingStart(..))) {
         return entries;
     }
+
     loop {
         let mut entry = PositionEntry::default();
         match next() {
@@ -175,7 +179,8 @@ mod tests {
              ? \"/var/log/folded \\\n    name.log\"\n  : \"4\"\n  \
              cursor-journal: s=1;i=2\n  /var/log/cut-off.lo"
         );
-        let found = read(&text);
+
+        let found = parse_entries(&text);
         let found: Vec<(&str, &str, &str)> = found
             .iter()
             .map(|entry| (&*entry.name, &*entry.labels, &*entry.value))
@@ -193,12 +198,13 @@ mod tests {
                 ("cursor-journal", "", "s=1;i=2"),
             ]
         );
+
         assert!(is_corrupt(&text));
         assert!(is_corrupt("\0\0\0"));
         for text in ["", "positions: {}\n", "positions:\n  /a: \"1\"\n"] {
             assert!(!is_corrupt(text), "{text}");
         }
-        assert_eq!(read(""), []);
-        assert_eq!(read("positions: {}"), []);
+        assert_eq!(parse_entries(""), []);
+        assert_eq!(parse_entries("positions: {}"), []);
     }
 }

@@ -133,12 +133,12 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderState<S, N> {
 pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     ctx: ComponentContext,
     source: Arc<S>,
-    kept: Arc<ReaderState<S, N>>,
+    state: Arc<ReaderState<S, N>>,
     positions: Arc<PositionStore<N>>,
-    share: LocalShard,
+    shard: LocalShard,
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
-    mine: HashSet<u64>,
+    owned: HashSet<u64>,
     running: HashMap<u64, (S::Target, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
@@ -155,36 +155,38 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     pub(super) async fn new(
         ctx: &ComponentContext,
         source: Arc<S>,
-        kept: Arc<ReaderState<S, N>>,
+        state: Arc<ReaderState<S, N>>,
         clustering: Option<&ClusteringBlock>,
     ) -> Result<Self, ComponentError> {
         let services = ctx.services();
-        let positions = match kept.positions.get() {
+        let positions = match state.positions.get() {
             Some(positions) => positions.clone(),
             None => {
                 let opened = PositionStore::open(services.wal(), ctx.id(), S::NAMES).await?;
-                kept.positions.get_or_init(|| Arc::new(opened)).clone()
+                state.positions.get_or_init(|| Arc::new(opened)).clone()
             }
         };
+
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let handlers = clustering.map(|_| {
-            let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
+            let inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
             let name = checkpoints::handler_name(ctx.id());
             [
                 services.cluster().register_handler(ctx.id(), inbox),
                 services
                     .cluster()
-                    .register_handler(&name, kept.checkpoints.clone()),
+                    .register_handler(&name, state.checkpoints.clone()),
             ]
         });
+
         Ok(Self {
             ctx: ctx.clone(),
             source,
             positions,
-            share: LocalShard::new(ctx, clustering),
-            kept,
+            shard: LocalShard::new(ctx, clustering),
+            state,
             targets: HashMap::new(),
-            mine: HashSet::new(),
+            owned: HashSet::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
@@ -210,16 +212,16 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         });
         self.targets = targets.collect();
         let targets = &self.targets;
-        self.kept
+        self.state
             .seen
             .lock()
             .retain(|number, _| targets.contains_key(number));
-        self.kept
+        self.state
             .reusable
             .lock()
             .retain(|number, _| targets.contains_key(number));
         let is_there = |number| targets.contains_key(&number);
-        self.kept.checkpoints.retain(is_there);
+        self.state.checkpoints.retain(is_there);
         self.positions.retain_latest(REMOVED_MAX, is_there);
         self.settle().await;
     }
@@ -242,8 +244,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     pub(super) async fn work(&mut self) -> String {
         loop {
             tokio::select! {
-                () = self.share.changed() => {
-                    *self.kept.since.lock() = Instant::now();
+                () = self.shard.changed() => {
+                    *self.state.since.lock() = Instant::now();
                     self.settle().await;
                 }
                 Some(ended) = self.tasks.join_next() => match ended {
@@ -251,7 +253,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                     Err(error) => return format!("a reader failed: {error}"),
                 },
                 Some(left) = self.leaving.join_next() => self.left(left),
-                () = sleep_until(self.next_checkpoint), if self.share.has_others() => {
+                () = sleep_until(self.next_checkpoint), if self.shard.has_others() => {
                     self.send_checkpoint();
                 }
             }
@@ -261,16 +263,21 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     fn send_checkpoint(&mut self) {
         self.next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
 
-        let position_of = |number: &u64| Some((*number, self.positions.of(*number).ok()?.get()?));
-        let body = checkpoints::encode(self.running.keys().filter_map(position_of));
+        let position_of =
+            |number: &u64| Some((*number, self.positions.for_key(*number).ok()?.get()?));
+        let body = checkpoints::encode_positions(self.running.keys().filter_map(position_of));
         let cluster = self.ctx.services().cluster().clone();
-        tokio::spawn(checkpoints::broadcast(cluster, self.ctx.id().clone(), body));
+        tokio::spawn(checkpoints::send_to_peers(
+            cluster,
+            self.ctx.id().clone(),
+            body,
+        ));
     }
 
     /// Stops all readers and waits for the handoffs in flight.
     pub(super) async fn end(mut self) {
         // Prevent restarts.
-        self.mine.clear();
+        self.owned.clear();
         for (_, stop) in self.running.values() {
             stop.cancel();
         }
@@ -281,7 +288,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         while let Some(left) = self.leaving.join_next().await {
             self.left(left);
         }
-        self.share.give_back().await;
+        self.shard.give_back().await;
     }
 
     /// Stops the readers whose target changed or moved, and starts the missing ones.
@@ -291,14 +298,14 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             .iter()
             .map(|number| self.targets[number].0)
             .collect();
-        let owned = self.share.acquire(&keys).await;
+        let owned = self.shard.acquire(&keys).await;
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
-        self.mine = mine.map(|(number, _)| *number).collect();
+        self.owned = mine.map(|(number, _)| *number).collect();
         for (number, (target, stop)) in &self.running {
             let wanted = self
                 .targets
                 .get(number)
-                .filter(|_| self.mine.contains(number));
+                .filter(|_| self.owned.contains(number));
             if wanted.is_none_or(|(_, wanted)| wanted != target) {
                 stop.cancel();
             }
@@ -307,10 +314,10 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             if self.running.contains_key(&number) {
                 continue;
             }
-            if self.mine.contains(&number) {
+            if self.owned.contains(&number) {
                 self.start(number);
-            } else if self.share.is_active_elsewhere(self.targets[&number].0) {
-                self.kept
+            } else if self.shard.is_active_elsewhere(self.targets[&number].0) {
+                self.state
                     .seen
                     .lock()
                     .insert(number, TargetOwnership::Others);
@@ -320,8 +327,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
     fn start(&mut self, number: u64) {
         let (key, target) = self.targets[&number].clone();
-        let seen = self.kept.seen.lock().get(&number).copied();
-        let position = match self.positions.of(number) {
+        let seen = self.state.seen.lock().get(&number).copied();
+        let position = match self.positions.for_key(number) {
             Ok(position) => position,
             Err(error) => {
                 let id = self.ctx.id();
@@ -329,33 +336,35 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 return;
             }
         };
-        let rest = self.kept.reusable.lock().remove(&number);
-        let load = self.share.workload().load_meter(key);
+        let rest = self.state.reusable.lock().remove(&number);
+        let load = self.shard.workload().load_meter(key);
         let mut reader = self.source.reader(&target, position.clone(), rest, load);
+
         let may_be_known = match seen {
             Some(TargetOwnership::Mine) => false,
             // This holds even if no other node is left.
             Some(TargetOwnership::Others) => true,
-            None => self.share.has_others(),
+            None => self.shard.has_others(),
         };
         let handoff = may_be_known.then(|| PositionHandoff {
             number,
             position,
-            handoffs: self.kept.handoffs.clone(),
-            since: *self.kept.since.lock(),
-            checkpoint: self.kept.checkpoints.get(number),
+            handoffs: self.state.handoffs.clone(),
+            since: *self.state.since.lock(),
+            checkpoint: self.state.checkpoints.get(number),
             skips_history: self.source.skips_history(),
             was_read: seen == Some(TargetOwnership::Others),
         });
+
         let stop = CancellationToken::new();
         self.running.insert(number, (target, stop.clone()));
-        let kept = self.kept.clone();
+        let state = self.state.clone();
         self.tasks.spawn(async move {
             let read = async {
                 if let Some(handoff) = handoff {
                     handoff.take().await;
                 }
-                kept.seen.lock().insert(number, TargetOwnership::Mine);
+                state.seen.lock().insert(number, TargetOwnership::Mine);
                 reader.follow().await;
                 // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
@@ -375,37 +384,36 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let Some((key, _)) = self.targets.get(&number) else {
             return;
         };
-        if self.share.other(*key).is_none() {
-            self.kept
+        if self.shard.other(*key).is_none() {
+            self.state
                 .reusable
                 .lock()
                 .extend(rest.map(|rest| (number, rest)));
-            if self.mine.contains(&number) {
+            if self.owned.contains(&number) {
                 self.start(number);
             }
             return;
         }
-        self.kept
+        self.state
             .seen
             .lock()
             .insert(number, TargetOwnership::Others);
-        let Ok(position) = self.positions.of(number) else {
+        let Ok(position) = self.positions.for_key(number) else {
             return;
         };
-        let (handoffs, log) = (
-            self.kept.handoffs.clone(),
-            self.ctx.services().wal().clone(),
-        );
+
+        let handoffs = self.state.handoffs.clone();
+        let wal = self.ctx.services().wal().clone();
         let id = self.ctx.id().clone();
         let position_message = async move {
             // Entries may be in flight. An empty commit waits for them, even if it fails.
-            let _ = log.commit(Vec::new()).await;
-            adopt(&position, handoffs.take(number));
+            let _ = wal.commit(Vec::new()).await;
+            adopt_position(&position, handoffs.take(number));
             let numbers = position.get().unwrap_or([0; N]);
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
             Some(peer_request(&id, Signal::Logs, number, &text))
         };
-        let left = self.share.leave(*key, position_message);
+        let left = self.shard.leave(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });
     }
 
@@ -450,7 +458,7 @@ impl<const N: usize> PositionHandoff<N> {
             .wait_for(self.number, self.since + HANDOFF_WAIT);
         let received = received.await;
         let is_silent = received.is_none();
-        adopt(&self.position, received);
+        adopt_position(&self.position, received);
         if !is_silent || !(self.was_read || self.checkpoint.is_some()) {
             return;
         }
@@ -476,7 +484,7 @@ impl<const N: usize> PositionHandoff<N> {
 }
 
 /// Adopts a handed-off position if it is later than the local one.
-fn adopt<const N: usize>(position: &TargetPosition<N>, received: Option<Handoff>) {
+fn adopt_position<const N: usize>(position: &TargetPosition<N>, received: Option<Handoff>) {
     let Some(mut text) = received.map(|received| received.text) else {
         return;
     };

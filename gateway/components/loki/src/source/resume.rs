@@ -46,7 +46,7 @@ impl ResumeFilter {
 
 /// Returns the time to request a log from. The clock may have gone backwards since the position was
 /// saved.
-pub(super) fn since(time: u64) -> u64 {
+pub(super) fn resume_time(time: u64) -> u64 {
     time.min(clock::nanoseconds())
 }
 
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn start_time_is_never_in_the_future() {
-        assert_eq!(since(5), 5);
-        assert!(since(u64::MAX) <= clock::nanoseconds());
+        assert_eq!(resume_time(5), 5);
+        assert!(resume_time(u64::MAX) <= clock::nanoseconds());
     }
 }

@@ -222,7 +222,9 @@ impl ListenerBlock {
             );
             return Err(ArgumentError::new("address", reason));
         }
-        let (format, is_raw) = (self.syslog_format, self.syslog_format == SyslogFormat::Raw);
+
+        let format = self.syslog_format;
+        let is_raw = self.syslog_format == SyslogFormat::Raw;
         let not_5424 = format != SyslogFormat::Rfc5424;
         let without_effect = [
             (
@@ -247,6 +249,7 @@ impl ListenerBlock {
                 self.rfc3164_cisco_components.is_some() && format != SyslogFormat::Rfc3164,
             ),
         ];
+
         if let Some((argument, _)) = without_effect.into_iter().find(|(_, is_given)| *is_given) {
             return Err(ArgumentError::new(
                 argument,
@@ -275,7 +278,7 @@ impl ListenerBlock {
             .collect()
     }
 
-    fn place(&self) -> ListenAddress {
+    fn listen_address(&self) -> ListenAddress {
         match self.protocol {
             TransportProtocol::Tcp => ListenAddress::Tcp(self.address.clone()),
             TransportProtocol::Udp => ListenAddress::Udp(self.address.clone()),
@@ -301,7 +304,7 @@ impl ListenerBlock {
             end: if ends_with_zero { 0 } else { b'\n' },
             is_raw: self.syslog_format == SyslogFormat::Raw,
             is_datagram: self.protocol == TransportProtocol::Udp,
-            message_bytes_max: positive(self.max_message_length, 8192),
+            message_bytes_max: positive_or(self.max_message_length, 8192),
         }
     }
 
@@ -315,7 +318,7 @@ impl ListenerBlock {
 }
 
 /// As in Alloy, 0 selects the default.
-fn positive(number: usize, default: usize) -> usize {
+fn positive_or(number: usize, default: usize) -> usize {
     if number == 0 { default } else { number }
 }
 
@@ -333,7 +336,7 @@ pub struct Component {
 struct ListenerState {
     block: ListenerBlock,
     rules: RelabelRules,
-    way: ListenerContext,
+    context: ListenerContext,
     counts: SyslogMetrics,
     component: Arc<str>,
     failures: RateLimitedLog,
@@ -373,7 +376,8 @@ impl graph::Component for Component {
         for block in &arguments.listeners {
             block.encryption()?;
             if block.tls_config.is_some() && block.protocol == TransportProtocol::Udp {
-                let (component, address) = (ctx.id(), &block.address);
+                let component = ctx.id();
+                let address = &block.address;
                 tracing::warn!(%component, address, "tls_config has no effect: UDP is not encrypted");
             }
         }
@@ -404,21 +408,26 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let outlet = SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
+        let output = SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
         let counts = SyslogMetrics::new(&self.ctx);
-        let places = self.arguments.listeners.iter().map(ListenerBlock::place);
-        let places: Vec<ListenAddress> = places.collect();
-        let open = |place| self.ctx.services().listeners().open(place);
-        let sockets = try_join_all(places.iter().map(open)).await?;
+        let addresses = self
+            .arguments
+            .listeners
+            .iter()
+            .map(ListenerBlock::listen_address);
+        let addresses: Vec<ListenAddress> = addresses.collect();
+        let open = |address| self.ctx.services().listeners().open(address);
+        let sockets = try_join_all(addresses.iter().map(open)).await?;
+
         let mut listeners = Vec::new();
         for (block, socket) in self.arguments.listeners.iter().zip(sockets) {
             let listener = ListenerState {
                 block: block.clone(),
                 rules: self.arguments.relabel_rules.clone(),
-                way: ListenerContext {
+                context: ListenerContext {
                     encryption: block.encryption()?,
                     memory: self.ctx.services().memory().clone(),
-                    outlet: outlet.clone(),
+                    output: output.clone(),
                 },
                 counts: counts.clone(),
                 component: self.ctx.id().clone(),
@@ -426,6 +435,7 @@ impl graph::Component for Component {
             };
             listeners.push(Arc::new(listener).listen(socket, stop.clone()));
         }
+
         // Without listeners, idle until cancelled.
         if listeners.is_empty() {
             stop.cancelled().await
@@ -457,13 +467,13 @@ impl ListenerState {
 impl socket_listener::LineProtocol for ListenerState {
     type Reader = SyslogConnection;
 
-    fn way(&self) -> &ListenerContext {
-        &self.way
+    fn context(&self) -> &ListenerContext {
+        &self.context
     }
 
     async fn connection(self: &Arc<Self>, [peer, _]: [Option<SocketAddr>; 2]) -> SyslogConnection {
         let peer = match peer {
-            Some(address) if !self.rules.is_empty() => hosts::peer(address.ip()).await,
+            Some(address) if !self.rules.is_empty() => hosts::resolve_peer(address.ip()).await,
             _ => SyslogPeer::default(),
         };
         SyslogConnection {
@@ -522,13 +532,13 @@ impl socket_listener::DatagramParser for SyslogDatagramReader {
     }
 
     fn waiting_max(&self) -> usize {
-        positive(self.reader.block().udp_queue_size, 10)
+        positive_or(self.reader.block().udp_queue_size, 10)
     }
 
     async fn read(&mut self, bytes: &[u8], from: SocketAddr) {
-        let hosts_max = positive(self.reader.block().udp_host_cache_size, 128);
+        let hosts_max = positive_or(self.reader.block().udp_host_cache_size, 128);
         let peer = if self.reader.needs_peer() {
-            self.hosts.of(from.ip(), hosts_max).await
+            self.hosts.resolve_cached(from.ip(), hosts_max).await
         } else {
             Arc::new(SyslogPeer::default())
         };
@@ -562,6 +572,7 @@ mod tests {
             support::testing::decode::<Arguments>(&text)
         };
         assert!(check("address = \":514\"").is_ok());
+
         for (text, words) in [
             ("address = \"localhost\"", "host:port"),
             ("address = \":514\"\nprotocol = \"sctp\"", "protocol"),

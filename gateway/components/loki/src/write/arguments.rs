@@ -198,13 +198,14 @@ impl EndpointBlock {
 mod tests {
     use super::*;
 
-    fn arguments(text: &str) -> Result<Arguments, String> {
+    fn decode_arguments(text: &str) -> Result<Arguments, String> {
         support::testing::decode(text)
     }
 
     #[test]
     fn defaults_match_alloy() {
-        let read = arguments(r#"endpoint { url = "http://loki:3100/loki/api/v1/push" }"#).unwrap();
+        let read =
+            decode_arguments(r#"endpoint { url = "http://loki:3100/loki/api/v1/push" }"#).unwrap();
         let endpoint = &read.endpoints[0];
         let settings = endpoint.settings();
         let queue = settings.queue.unwrap();
@@ -225,7 +226,7 @@ mod tests {
                 "headers",
             ),
         ] {
-            let error = arguments(text).unwrap_err();
+            let error = decode_arguments(text).unwrap_err();
             assert!(error.contains(argument), "{text}: {error}");
         }
         for taken in [
@@ -233,7 +234,7 @@ mod tests {
             "wal {\n enabled = false\n max_segment_age = \"1h\"\n}",
             "endpoint {\n url = \"http://a\"\n queue_config { drain_timeout = \"1s\" }\n}",
         ] {
-            arguments(taken).unwrap();
+            decode_arguments(taken).unwrap();
         }
     }
 
@@ -241,8 +242,9 @@ mod tests {
     fn longest_drain_timeout_applies() {
         let endpoint =
             "endpoint {\n url = \"http://a\"\n queue_config { drain_timeout = \"9s\" }\n}";
-        let both = arguments(&format!("{endpoint}\nwal {{ drain_timeout = \"2s\" }}")).unwrap();
+        let both =
+            decode_arguments(&format!("{endpoint}\nwal {{ drain_timeout = \"2s\" }}")).unwrap();
         assert_eq!(both.drain_timeout(), Some(Duration::from_secs(9)));
-        assert_eq!(arguments("").unwrap().drain_timeout(), None);
+        assert_eq!(decode_arguments("").unwrap().drain_timeout(), None);
     }
 }

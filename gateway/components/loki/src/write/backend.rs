@@ -42,7 +42,8 @@ impl LokiBackend {
     }
 
     async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
-        let (tenant, bytes) = (&request.tenant, request.frame.bytes.len());
+        let tenant = &request.tenant;
+        let bytes = request.frame.bytes.len();
         let mut content = HeaderMap::new();
         for (name, value) in [
             (header::CONTENT_TYPE, "application/x-protobuf"),
@@ -50,6 +51,7 @@ impl LokiBackend {
         ] {
             content.insert(name, HeaderValue::from_static(value));
         }
+
         let url = match self.pusher.url() {
             Ok(url) => url.clone(),
             Err(error) => {
@@ -58,26 +60,29 @@ impl LokiBackend {
                 };
             }
         };
+
         let body = request.frame.bytes.clone();
         let permit = self.uplink.acquire(&request, bytes).await;
         let started = Instant::now();
         let content = (content, request.attempt);
-        let answer = self.pusher.post(url, content, tenant, body).await;
-        let status = answer.as_ref().ok().map(|answer| answer.status());
+        let response = self.pusher.post(url, content, tenant, body).await;
+        let status = response.as_ref().ok().map(|response| response.status());
         let code = status.map(|status| status.as_u16());
         self.metrics
             .record_request(tenant, bytes, code, started.elapsed());
-        let verdict = match answer {
-            Ok(answer) => classify_response(
-                answer.status(),
-                answer.headers(),
-                answer.body(),
+
+        let verdict = match response {
+            Ok(response) => classify_response(
+                response.status(),
+                response.headers(),
+                response.body(),
                 self.retries_429,
                 request.items,
             ),
             Err(verdict) => verdict,
         };
         permit.finish(&verdict);
+
         match &verdict {
             DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
@@ -168,6 +173,7 @@ mod tests {
                 DeliveryVerdict::Partial { .. } => "partial",
             }
         };
+
         let too_old = "entry for stream '{a=\"b\"}' has timestamp too old: 2020-01-01";
         for (status, body, expected) in [
             (204, "", "delivered"),

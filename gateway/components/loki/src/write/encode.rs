@@ -25,7 +25,7 @@ pub(super) fn repeated_label_bytes(streams: &[LokiStream], bytes_max: usize) -> 
         let entries: usize = stream
             .entries
             .iter()
-            .map(|entry| size(entry) + AROUND_LINE)
+            .map(|entry| entry_size(entry) + AROUND_LINE)
             .sum();
         // Requests are at least half full on average.
         let requests = 2 * entries / bytes_max.saturating_sub(labels).max(1);
@@ -41,7 +41,7 @@ pub(super) struct PushEncoder<'e> {
     max_streams: usize,
     bytes_max: usize,
     tenants: BTreeMap<Tenant, RequestWriter>,
-    made: EncodedBatch,
+    encoded: EncodedBatch,
 }
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl<'e> PushEncoder<'e> {
             max_streams,
             bytes_max,
             tenants: BTreeMap::new(),
-            made: EncodedBatch {
+            encoded: EncodedBatch {
                 requests: Vec::new(),
                 rejected: Vec::new(),
             },
@@ -78,6 +78,7 @@ impl<'e> PushEncoder<'e> {
                 return self.reject(stream, fallback.clone(), "invalid_tenant", message);
             }
         };
+
         let mut labels = stream.labels.clone();
         for (name, value) in self.external_labels {
             if labels.get(name).is_none() {
@@ -85,6 +86,7 @@ impl<'e> PushEncoder<'e> {
             }
         }
         let text = labels::write(&labels);
+
         let requests = self.tenants.entry(tenant.clone()).or_default();
         if self.max_streams > 0 && !requests.streams.contains(&text) {
             if requests.streams.len() >= self.max_streams {
@@ -96,14 +98,15 @@ impl<'e> PushEncoder<'e> {
             }
             requests.streams.insert(text.clone());
         }
+
         let writer = &mut requests.writer;
         for entry in &stream.entries {
-            let next = size(entry) + text.len() + AROUND_LINE;
+            let next = entry_size(entry) + text.len() + AROUND_LINE;
             if !writer.is_empty() && writer.len() + next > self.bytes_max {
                 writer.end_stream(&text);
                 let (body, items) = writer.finish();
                 if items > 0 {
-                    self.made
+                    self.encoded
                         .requests
                         .push((tenant.clone(), body.into(), items));
                 }
@@ -122,8 +125,8 @@ impl<'e> PushEncoder<'e> {
         reason: &'static str,
         message: String,
     ) {
-        let bytes: usize = stream.entries.iter().map(size).sum();
-        self.made.rejected.push(RejectedStream {
+        let bytes: usize = stream.entries.iter().map(entry_size).sum();
+        self.encoded.rejected.push(RejectedStream {
             tenant,
             reason,
             message,
@@ -136,15 +139,15 @@ impl<'e> PushEncoder<'e> {
         for (tenant, mut requests) in self.tenants {
             let (body, items) = requests.writer.finish();
             if items > 0 {
-                self.made.requests.push((tenant, body.into(), items));
+                self.encoded.requests.push((tenant, body.into(), items));
             }
         }
-        self.made
+        self.encoded
     }
 }
 
 /// The size of an entry, as Alloy counts it.
-fn size(entry: &LokiEntry) -> usize {
+fn entry_size(entry: &LokiEntry) -> usize {
     let pairs = entry.metadata.iter();
     let pairs: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
     entry.line.len() + pairs
@@ -154,7 +157,7 @@ fn size(entry: &LokiEntry) -> usize {
 mod tests {
     use super::*;
 
-    fn stream(labels: &[(&str, &str)], lines: &[&str]) -> LokiStream {
+    fn log_stream(labels: &[(&str, &str)], lines: &[&str]) -> LokiStream {
         let entry = |(number, line): (usize, &&str)| LokiEntry {
             timestamp_nanoseconds: number as i64,
             line: (*line).to_owned(),
@@ -169,9 +172,10 @@ mod tests {
     /// The labels and lines of a stream.
     type Shown = (String, Vec<String>);
 
-    fn shown(made: &EncodedBatch) -> Vec<(String, Vec<Shown>)> {
+    fn decode_requests(encoded: &EncodedBatch) -> Vec<(String, Vec<Shown>)> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-        made.requests
+        encoded
+            .requests
             .iter()
             .map(|(tenant, body, items)| {
                 assert_eq!(protos::loki::check(body).unwrap().entries, *items);
@@ -191,13 +195,13 @@ mod tests {
         let mut encoder = PushEncoder::new(&external, 0, 1 << 20);
         let fallback = Tenant::new("team").unwrap();
         for labels in [&[("job", "a")][..], &[("__tenant_id__", "b"), ("__x", "y")]] {
-            encoder.add(&stream(labels, &["1", "2"]), &fallback);
+            encoder.add(&log_stream(labels, &["1", "2"]), &fallback);
         }
         let lines = || vec!["1".to_owned(), "2".to_owned()];
         let of =
             |tenant: &str, labels: &str| (tenant.to_owned(), vec![(labels.to_owned(), lines())]);
         assert_eq!(
-            shown(&encoder.finish()),
+            decode_requests(&encoder.finish()),
             [
                 of("b", r#"{cluster="eu", job="fallback"}"#),
                 of("team", r#"{cluster="eu", job="a"}"#),
@@ -211,13 +215,13 @@ mod tests {
         let lines = vec![long.as_str(); 20];
         let mut encoder = PushEncoder::new(&[], 0, 2000);
         let tenant = Tenant::default();
-        encoder.add(&stream(&[("a", "1")], &lines), &tenant);
-        encoder.add(&stream(&[("a", "2")], &lines), &tenant);
+        encoder.add(&log_stream(&[("a", "1")], &lines), &tenant);
+        encoder.add(&log_stream(&[("a", "2")], &lines), &tenant);
         // An oversized line gets a request of its own.
         let huge = "y".repeat(5000);
-        encoder.add(&stream(&[("a", "3")], &[&huge, "z"]), &tenant);
-        let made = encoder.finish();
-        let sizes: Vec<usize> = made
+        encoder.add(&log_stream(&[("a", "3")], &[&huge, "z"]), &tenant);
+        let encoded = encoder.finish();
+        let sizes: Vec<usize> = encoded
             .requests
             .iter()
             .map(|(_, body, _)| body.len())
@@ -227,7 +231,9 @@ mod tests {
             1,
             "{sizes:?}"
         );
-        let all = shown(&made).into_iter().flat_map(|(_, streams)| streams);
+        let all = decode_requests(&encoded)
+            .into_iter()
+            .flat_map(|(_, streams)| streams);
         let lines: usize = all.map(|(_, lines)| lines.len()).sum();
         assert_eq!(lines, 42);
     }
@@ -237,9 +243,9 @@ mod tests {
         let mut encoder = PushEncoder::new(&[], 2, 1 << 20);
         let tenant = Tenant::default();
         for value in ["1", "2", "3", "1"] {
-            encoder.add(&stream(&[("a", value)], &["line"]), &tenant);
+            encoder.add(&log_stream(&[("a", value)], &["line"]), &tenant);
         }
-        let made = encoder.finish();
+        let encoded = encoder.finish();
         let [
             RejectedStream {
                 reason,
@@ -247,21 +253,21 @@ mod tests {
                 bytes,
                 ..
             },
-        ] = &made.rejected[..]
+        ] = &encoded.rejected[..]
         else {
-            panic!("{:?}", made.rejected)
+            panic!("{:?}", encoded.rejected)
         };
         assert_eq!((*reason, *entries, *bytes), ("stream_limited", 1, 6));
-        assert_eq!(made.requests[0].2, 3);
+        assert_eq!(encoded.requests[0].2, 3);
     }
 
     #[test]
     fn rejects_invalid_tenant_label() {
         let mut encoder = PushEncoder::new(&[], 0, 1 << 20);
-        let odd = stream(&[("__tenant_id__", "a/b")], &["line"]);
+        let odd = log_stream(&[("__tenant_id__", "a/b")], &["line"]);
         encoder.add(&odd, &Tenant::default());
-        let made = encoder.finish();
-        assert_eq!(made.rejected[0].reason, "invalid_tenant");
-        assert!(made.requests.is_empty());
+        let encoded = encoder.finish();
+        assert_eq!(encoded.rejected[0].reason, "invalid_tenant");
+        assert!(encoded.requests.is_empty());
     }
 }

@@ -47,18 +47,18 @@ struct StatusLabels {
     status_code: String,
 }
 
-fn sizes() -> Histogram {
+fn size_histogram() -> Histogram {
     let kibibytes = [1, 4, 16, 64, 256, 512, 1024, 2048, 4096, 8192, 16384, 20480];
     Histogram::new(kibibytes.map(|size| f64::from(size) * 1024.0))
 }
 
-fn times() -> Histogram {
+fn duration_histogram() -> Histogram {
     Histogram::new([
         0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
     ])
 }
 
-fn latencies() -> Histogram {
+fn latency_histogram() -> Histogram {
     Histogram::new([0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0])
 }
 
@@ -66,6 +66,7 @@ impl WriteMetrics {
     /// Registers the metrics of an endpoint of this component.
     pub(super) fn new(ctx: &ComponentContext, host: &str) -> Self {
         let metrics = ctx.services().metrics();
+
         Self {
             component_id: ctx.id().to_string(),
             host: host.to_owned(),
@@ -90,18 +91,18 @@ impl WriteMetrics {
             request_size: metrics.histograms(
                 "loki_write_request_size_bytes",
                 "Size of requests to Loki",
-                sizes,
+                size_histogram,
             ),
             request_duration: metrics.histograms(
                 "loki_write_request_duration_seconds",
                 "Duration of requests to Loki",
-                times,
+                duration_histogram,
             ),
             latency: metrics.histograms(
                 "loki_write_entry_propagation_latency_seconds",
                 "Time from accepting the first entry of a request until Loki accepted the \
                  request",
-                latencies,
+                latency_histogram,
             ),
         }
     }

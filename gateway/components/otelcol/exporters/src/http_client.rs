@@ -59,6 +59,7 @@ impl PostClient {
             let uri: Uri = user::split(url.as_str()).0.parse()?;
             parsed.push((uri, user::authorization(url.as_str())));
         }
+
         let mut headers = header_map(&block.headers)?;
         let uris: Vec<&Uri> = parsed.iter().map(|(uri, _)| uri).collect();
         let settings = block.settings(&uris, &headers)?;
@@ -71,6 +72,7 @@ impl PostClient {
         headers
             .entry(header::USER_AGENT)
             .or_insert(HeaderValue::from_static(USER_AGENT));
+
         let params = block.compression_params.as_ref();
         let level = params.map(|params| block.compression.check_level(params.level));
         Ok(Self {
@@ -193,6 +195,7 @@ impl PostClient {
                 .entry(header::AUTHORIZATION)
                 .or_insert_with(|| user.clone());
         }
+
         let response = self.client.send(
             http_request(Method::POST, url.clone(), headers, body),
             self.timeout,

@@ -81,13 +81,15 @@ pub(crate) fn for_each_item(
         accepted_at: since_epoch.unwrap_or_default().as_nanos() as u64,
         ..ItemContext::default()
     };
+
     for resource in protos::resources(&request.frame.bytes) {
         let (decoded, resource_charge) =
-            decode::<Resource>(RequestPart::Resource, resource.identity(), memory)?;
+            decode_charged::<Resource>(RequestPart::Resource, resource.identity(), memory)?;
         context.resource = to_map(&decoded.attributes);
         context.resource_schema_url = resource.schema_url();
         for scope in resource.scopes() {
-            let (decoded, scope_charge) = decode(RequestPart::Scope, scope.identity(), memory)?;
+            let (decoded, scope_charge) =
+                decode_charged(RequestPart::Scope, scope.identity(), memory)?;
             context.scope = decoded;
             context.scope_attributes = to_map(&context.scope.attributes);
             context.scope_schema_url = scope.schema_url();
@@ -111,18 +113,19 @@ fn visit_entry(
 ) -> Result<(), Refusal> {
     match signal {
         Signal::Logs => {
-            let (record, charge) = decode::<LogRecord>(RequestPart::LogRecord, entry, memory)?;
+            let (record, charge) =
+                decode_charged::<LogRecord>(RequestPart::LogRecord, entry, memory)?;
             visit(OtlpItem::Log(&record), memory);
             memory.release(charge);
         }
         Signal::Traces => {
-            let (span, charge) = decode::<Span>(RequestPart::Span, entry, memory)?;
+            let (span, charge) = decode_charged::<Span>(RequestPart::Span, entry, memory)?;
             visit(OtlpItem::Span(&span), memory);
             memory.release(charge);
         }
         Signal::Metrics => {
             let metric = Metric::new(entry);
-            let header = MetricHeader::of(metric);
+            let header = MetricHeader::new(metric);
             for point in metric.points() {
                 let charge = POINT_EXPANSION * point.bytes().len();
                 memory.reserve(charge)?;
@@ -135,7 +138,7 @@ fn visit_entry(
 }
 
 /// Decodes a message, and returns it with the bytes that were charged for it.
-fn decode<M: Message + Default>(
+fn decode_charged<M: Message + Default>(
     part: RequestPart,
     encoded: &[u8],
     memory: &mut WorkingMemory,

@@ -10,7 +10,7 @@ use crate::{
     item::ItemContext,
     queued::DeliveryBlocks,
     records::{EncodeError, RecordChunk, RecordWriter},
-    value::{text, to_json},
+    value::{to_json, to_text},
 };
 
 /// The slash keeps a client from extending its tenant's name with `path_attribute`.
@@ -105,7 +105,7 @@ impl LineArguments {
         push(
             out,
             path,
-            &[text(&body).as_bytes(), self.line_ending.as_bytes()],
+            &[to_text(&body).as_bytes(), self.line_ending.as_bytes()],
         )
     }
 
@@ -150,7 +150,8 @@ pub(crate) fn push(
 
 /// Groups the records that [`push`] added, in their order.
 pub(crate) fn groups(chunk: &RecordChunk<'_>) -> IndexMap<String, KeyedGroup> {
-    let (mut groups, mut rest) = (IndexMap::<String, KeyedGroup>::new(), chunk.body.clone());
+    let mut groups = IndexMap::<String, KeyedGroup>::new();
+    let mut rest = chunk.body.clone();
     for record in chunk.records {
         let bytes = rest.split_to(record.bytes.len());
         let mut parts = bytes.splitn(2, |byte| *byte == 0);

@@ -32,7 +32,8 @@ pub(crate) fn by_resource<K: Eq + Hash>(
     memory
         .reserve(EXPANSION * body.len())
         .map_err(not_translated)?;
-    let (mut groups, mut next) = (IndexMap::<K, ResourceGroup>::new(), 0);
+    let mut groups = IndexMap::<K, ResourceGroup>::new();
+    let mut next = 0;
     for resource in protos::resources(body) {
         let group = groups.entry(key(resource)).or_default();
         let start = group.body.len();

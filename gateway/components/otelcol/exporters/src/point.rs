@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 use crate::{
     records::EncodeError,
-    value::{JsonMap, float, text, to_map},
+    value::{JsonMap, float_to_json, to_map, to_text},
 };
 
 /// The properties that a metric's points share.
@@ -30,8 +30,9 @@ pub(crate) struct MetricHeader<'a> {
 }
 
 impl<'a> MetricHeader<'a> {
-    pub(crate) fn of(metric: Metric<'a>) -> Self {
-        let (temporality, is_monotonic) = (metric.temporality(), metric.is_monotonic());
+    pub(crate) fn new(metric: Metric<'a>) -> Self {
+        let temporality = metric.temporality();
+        let is_monotonic = metric.is_monotonic();
         let is_cumulative = temporality == AggregationTemporality::Cumulative as i32;
         Self {
             name: metric.name(),
@@ -61,18 +62,19 @@ impl PointValues {
         if point.flags() & (DataPointFlags::NoRecordedValueMask as u32) != 0 {
             return Err(EncodeError::NoValue);
         }
+
         let mut values = Self::default();
         match point.kind() {
             MetricKind::Gauge | MetricKind::Sum => {
-                let point: NumberDataPoint = message(point)?;
+                let point: NumberDataPoint = decode_point(point)?;
                 values.attributes = to_map(&point.attributes);
                 values.number = Some(match point.value.ok_or(EncodeError::NoValue)? {
                     Value::AsInt(number) => number.into(),
-                    Value::AsDouble(number) => float(number),
+                    Value::AsDouble(number) => float_to_json(number),
                 });
             }
             MetricKind::Histogram => {
-                let point: HistogramDataPoint = message(point)?;
+                let point: HistogramDataPoint = decode_point(point)?;
                 values.attributes = to_map(&point.attributes);
                 values.statistics.push(("count", point.count as f64));
                 for (name, value) in [("sum", point.sum), ("min", point.min), ("max", point.max)] {
@@ -84,11 +86,11 @@ impl PointValues {
                     total += count as f64;
                     values
                         .distribution
-                        .push((text(&float(bound)).into_owned(), total));
+                        .push((to_text(&float_to_json(bound)).into_owned(), total));
                 }
             }
             MetricKind::Summary => {
-                let point: SummaryDataPoint = message(point)?;
+                let point: SummaryDataPoint = decode_point(point)?;
                 values.attributes = to_map(&point.attributes);
                 values.statistics = vec![("count", point.count as f64), ("sum", point.sum)];
                 for entry in point.quantile_values {
@@ -105,6 +107,6 @@ impl PointValues {
     }
 }
 
-pub(crate) fn message<M: Message + Default>(point: DataPoint<'_>) -> Result<M, EncodeError> {
+pub(crate) fn decode_point<M: Message + Default>(point: DataPoint<'_>) -> Result<M, EncodeError> {
     M::decode(point.bytes()).map_err(|_| EncodeError::Invalid("the data point is malformed"))
 }

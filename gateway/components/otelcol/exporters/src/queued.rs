@@ -89,7 +89,8 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
     type Exports = Exports;
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (backend, blocks) = (arguments.backend(&ctx)?, arguments.delivery());
+        let backend = arguments.backend(&ctx)?;
+        let blocks = arguments.delivery();
         admit(&ctx, &backend)?;
         let mut queue = blocks.sending_queue.settings();
         if let Some(queue) = &mut queue {

@@ -137,7 +137,8 @@ impl RecordWriter<'_> {
 
     /// Appends a record, including its delimiter.
     pub(crate) fn push(&mut self, record: impl AsRef<[u8]>) -> Result<(), EncodeError> {
-        let (record, start) = (record.as_ref(), self.encoded.body.len());
+        let record = record.as_ref();
+        let start = self.encoded.body.len();
         if !self
             .memory
             .charge(BufferCharge::FACTOR * (record.len() + size_of::<RecordSpan>()))
@@ -160,14 +161,17 @@ pub(crate) fn encode_request(
     request: &ExportRequest,
     memory: &mut WorkingMemory,
 ) -> Result<EncodedRecords, Refusal> {
-    let (mut encoded, mut index) = (EncodedRecords::default(), 0);
+    let mut encoded = EncodedRecords::default();
+    let mut index = 0;
     for_each_item(signal, request, memory, &mut |context, item, memory| {
-        let (bytes, records) = (encoded.body.len(), encoded.records.len());
+        let bytes = encoded.body.len();
+        let records = encoded.records.len();
         let mut writer = RecordWriter {
             item: index,
             encoded: &mut encoded,
             memory,
         };
+
         if let Err(error) = store.encode(context, item, &mut writer) {
             encoded.body.truncate(bytes);
             encoded.records.truncate(records);
@@ -201,7 +205,8 @@ impl<S: RecordStore> RecordBackend<S> {
     }
 
     async fn attempt(&self, request: ExportRequest) -> Result<DeliveryVerdict, DeliveryVerdict> {
-        let (signal, store) = (request.otlp()?, self.store.clone());
+        let signal = request.otlp()?;
+        let store = self.store.clone();
         let mut memory = working_memory(&self.budget, &request);
         let translation = offload(request.frame.bytes.len(), move || {
             (
@@ -217,7 +222,9 @@ impl<S: RecordStore> RecordBackend<S> {
             mut outcomes,
             ..
         } = encoded.map_err(not_translated)?;
-        let (body, mut rest) = (Bytes::from(body), records.as_slice());
+
+        let body = Bytes::from(body);
+        let mut rest = records.as_slice();
         let (bytes_max, records_max) = self.store.chunk_limits(signal);
         while let Some(first) = rest.first() {
             let start = first.bytes.start;

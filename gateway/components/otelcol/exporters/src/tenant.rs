@@ -80,8 +80,10 @@ impl<B> TenantTagger<B> {
         &self,
         request: &mut ExportRequest,
     ) -> Result<WorkingMemory, DeliveryVerdict> {
-        let (signal, mut memory) = (request.otlp()?, working_memory(&self.budget, request));
-        let (key, tenant) = (self.attribute.as_str(), request.tenant.bare_name());
+        let signal = request.otlp()?;
+        let mut memory = working_memory(&self.budget, request);
+        let key = self.attribute.as_str();
+        let tenant = request.tenant.bare_name();
         let edited = edit_metered(signal, &request.frame.bytes, &mut memory, |resource| {
             resource.attributes(|list| {
                 list.retain(|other| other != key);
@@ -102,6 +104,7 @@ impl<B> TenantTagger<B> {
                 });
             });
         });
+
         memory.check().map_err(not_translated)?;
         if let Some(body) = edited {
             request.frame.plain_length = body.len() as u64;

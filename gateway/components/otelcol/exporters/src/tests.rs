@@ -26,7 +26,7 @@ use crate::{
 const BUDGET_BYTES: u64 = 8 << 20;
 const CLIENT: &str = "client { endpoint = \"http://127.0.0.1:1\" }";
 
-fn backend<A: ExporterArguments>(text: &str) -> Result<A::Backend, String> {
+fn build_backend<A: ExporterArguments>(text: &str) -> Result<A::Backend, String> {
     let services = Services::new(MemoryBudget::new(BUDGET_BYTES), LogHandle::start());
     let ctx = ComponentContext::alone("test", services);
     decode::<A>(text)?
@@ -34,20 +34,20 @@ fn backend<A: ExporterArguments>(text: &str) -> Result<A::Backend, String> {
         .map_err(|error| error.to_string())
 }
 
-fn attributes(pairs: &[(&str, &str)]) -> Json {
+fn json_attributes(pairs: &[(&str, &str)]) -> Json {
     pairs
         .iter()
         .map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } }))
         .collect()
 }
 
-fn request(signal: Signal, service: &str, items: Json) -> ExportRequest {
+fn export_request(signal: Signal, service: &str, items: Json) -> ExportRequest {
     let (resources, scopes, entries) = match signal {
         Signal::Logs => ("resourceLogs", "scopeLogs", "logRecords"),
         Signal::Metrics => ("resourceMetrics", "scopeMetrics", "metrics"),
         Signal::Traces => ("resourceSpans", "scopeSpans", "spans"),
     };
-    let resource = json!({ "attributes": attributes(&[("service.name", service)]) });
+    let resource = json!({ "attributes": json_attributes(&[("service.name", service)]) });
     let text =
         json!({ resources: [{ "resource": resource, scopes: [{ entries: items }] }] }).to_string();
     let body =
@@ -70,32 +70,33 @@ fn request(signal: Signal, service: &str, items: Json) -> ExportRequest {
     }
 }
 
-fn logs(service: &str, count: usize, pairs: &[(&str, &str)]) -> ExportRequest {
-    let record = json!({ "body": { "stringValue": "a\n\"b\"" }, "attributes": attributes(pairs) });
-    request(Signal::Logs, service, vec![record; count].into())
+fn logs_request(service: &str, count: usize, pairs: &[(&str, &str)]) -> ExportRequest {
+    let record =
+        json!({ "body": { "stringValue": "a\n\"b\"" }, "attributes": json_attributes(pairs) });
+    export_request(Signal::Logs, service, vec![record; count].into())
 }
 
-fn span() -> ExportRequest {
+fn span_request() -> ExportRequest {
     let span = json!({
         "traceId": "1".repeat(32), "spanId": "2".repeat(16), "name": "GET", "kind": 3,
         "startTimeUnixNano": "1000", "endTimeUnixNano": "1500", "status": { "code": 2 },
-        "attributes": attributes(&[("peer.service", "db")]),
+        "attributes": json_attributes(&[("peer.service", "db")]),
         "events": [{ "name": "retry", "timeUnixNano": "2000" }],
     });
-    request(Signal::Traces, "shop", json!([span]))
+    export_request(Signal::Traces, "shop", json!([span]))
 }
 
-fn histogram() -> ExportRequest {
+fn histogram_request() -> ExportRequest {
     let point =
         json!({ "count": "3", "sum": 4.5, "explicitBounds": [1], "bucketCounts": ["1", "2"] });
-    request(
+    export_request(
         Signal::Metrics,
         "a b",
         json!([{ "name": "h", "histogram": { "dataPoints": [point] } }]),
     )
 }
 
-fn encoded(
+fn encoded_body(
     backend: Result<RecordBackend<impl RecordStore>, String>,
     request: &ExportRequest,
 ) -> String {
@@ -116,7 +117,7 @@ fn json_lines(text: &str) -> Vec<Json> {
 }
 
 /// Sends a request to a mock with these responses.
-async fn send<A: ExporterArguments>(
+async fn send_to_mock<A: ExporterArguments>(
     text: &str,
     responses: &[(u16, Json)],
     request: ExportRequest,
@@ -125,7 +126,7 @@ async fn send<A: ExporterArguments>(
         .iter()
         .map(|(status, body)| (*status, body.to_string()));
     let address = mock_server(responses.collect()).await;
-    let backend = backend::<A>(&format!(
+    let backend = build_backend::<A>(&format!(
         "{text}\nclient {{ endpoint = \"http://{address}\" }}"
     ))
     .unwrap();
@@ -133,7 +134,7 @@ async fn send<A: ExporterArguments>(
 }
 
 /// The indexes of the rejected and the remaining items.
-fn itemized(verdict: DeliveryVerdict) -> (Vec<u64>, Vec<u64>) {
+fn item_outcomes(verdict: DeliveryVerdict) -> (Vec<u64>, Vec<u64>) {
     let DeliveryVerdict::Itemized(outcomes) = verdict else {
         panic!("{verdict:?}")
     };
@@ -149,8 +150,8 @@ fn itemized(verdict: DeliveryVerdict) -> (Vec<u64>, Vec<u64>) {
 
 fn elasticsearch_document(mode: &str, request: &ExportRequest) -> Json {
     let text = format!("{CLIENT}\nlogs_index = \"l\"\nmapping {{ mode = \"{mode}\" }}");
-    json_lines(&encoded(
-        backend::<elasticsearch::Arguments>(&text),
+    json_lines(&encoded_body(
+        build_backend::<elasticsearch::Arguments>(&text),
         request,
     ))
     .remove(1)
@@ -158,7 +159,7 @@ fn elasticsearch_document(mode: &str, request: &ExportRequest) -> Json {
 
 #[test]
 fn elasticsearch_modes_name_their_fields() {
-    let request = logs(
+    let request = logs_request(
         "shop",
         1,
         &[("a", "1"), ("a.b", "2"), ("exception.type", "E")],
@@ -175,7 +176,7 @@ fn elasticsearch_modes_name_their_fields() {
         "a": { "value": "1", "b": "2" }, "error": { "type": "E" },
     });
     assert_eq!(elasticsearch_document("ecs", &request), ecs);
-    let span = elasticsearch_document("none", &span());
+    let span = elasticsearch_document("none", &span_request());
     assert_eq!(span["Kind"], "SPAN_KIND_CLIENT");
     assert_eq!(span["Attributes.peer.service"], "db");
     assert_eq!(span["Attributes.data_stream.dataset"], "generic");
@@ -193,10 +194,10 @@ fn tenant_attribute_replaces_the_clients_value() {
         ("a", "logs-generic.otel-a"),
         ("", "logs-generic.otel-default"),
     ] {
-        let mut request = logs("shop", 1, &[("data_stream.namespace", "other")]);
+        let mut request = logs_request("shop", 1, &[("data_stream.namespace", "other")]);
         request.tenant = Tenant::new(tenant).unwrap();
         let _memory = tagger.tag(&mut request).unwrap();
-        let text = encoded(backend::<elasticsearch::Arguments>(CLIENT), &request);
+        let text = encoded_body(build_backend::<elasticsearch::Arguments>(CLIENT), &request);
         assert_eq!(json_lines(&text)[0]["create"]["_index"], index);
     }
 }
@@ -208,25 +209,25 @@ fn nested_attribute_cannot_replace_the_tenant() {
         attribute: "org.id".to_owned(),
         budget: MemoryBudget::new(BUDGET_BYTES),
     };
-    let members = attributes(&[("id", "forged"), ("name", "kept")]);
+    let members = json_attributes(&[("id", "forged"), ("name", "kept")]);
     let nested = json!([{ "key": "org", "value": { "kvlistValue": { "values": members } } }]);
     let settings = format!("{CLIENT}\ntenant_attribute = \"org.id\"");
 
     for tenant in ["checkout", ""] {
         let record = json!({ "body": { "stringValue": "line" }, "attributes": nested });
-        let mut request = request(Signal::Logs, "shop", json!([record]));
+        let mut request = export_request(Signal::Logs, "shop", json!([record]));
         request.tenant = Tenant::sanitize(tenant);
         let _memory = tagger.tag(&mut request).unwrap();
 
         let splunk = format!("{settings}\nsplunk {{ token = \"t\" }}");
         let mut documents = vec![
-            encoded(backend::<splunkhec::Arguments>(&splunk), &request),
-            encoded(backend::<opensearch::Arguments>(&settings), &request),
+            encoded_body(build_backend::<splunkhec::Arguments>(&splunk), &request),
+            encoded_body(build_backend::<opensearch::Arguments>(&settings), &request),
         ];
         for mode in ["otel", "ecs", "none", "raw"] {
             let settings = format!("{settings}\nmapping {{ mode = {mode:?} }}");
-            documents.push(encoded(
-                backend::<elasticsearch::Arguments>(&settings),
+            documents.push(encoded_body(
+                build_backend::<elasticsearch::Arguments>(&settings),
                 &request,
             ));
         }
@@ -243,9 +244,9 @@ fn nested_attribute_cannot_replace_the_tenant() {
 
 #[test]
 fn elasticsearch_routes_to_data_streams() {
-    let request = logs("shop", 1, &[("data_stream.dataset", "My-App"), ("a", "b")]);
-    let lines = json_lines(&encoded(
-        backend::<elasticsearch::Arguments>(CLIENT),
+    let request = logs_request("shop", 1, &[("data_stream.dataset", "My-App"), ("a", "b")]);
+    let lines = json_lines(&encoded_body(
+        build_backend::<elasticsearch::Arguments>(CLIENT),
         &request,
     ));
     assert_eq!(
@@ -261,9 +262,9 @@ fn elasticsearch_routes_to_data_streams() {
     assert_eq!(lines[1], document);
 
     let text = format!("{CLIENT}\ntraces_index = \"t\"\nlogstash_format {{ enabled = true }}");
-    let lines = json_lines(&encoded(
-        backend::<elasticsearch::Arguments>(&text),
-        &span(),
+    let lines = json_lines(&encoded_body(
+        build_backend::<elasticsearch::Arguments>(&text),
+        &span_request(),
     ));
     assert_eq!(lines[0]["create"]["_index"], "t-1970.01.01");
     assert_eq!(lines[1]["duration"], 500);
@@ -280,10 +281,13 @@ fn opensearch_fills_in_index_names() {
         "{CLIENT}\nlogs_index = \"l-%{{service.name}}-%{{x}}\"\nlogs_index_time_format = \"yy.MM\""
     );
     for (request, index) in [
-        (logs("A/b", 1, &[]), "l-a_b-unknown-70.01"),
-        (span(), "ss4o_traces-default-namespace"),
+        (logs_request("A/b", 1, &[]), "l-a_b-unknown-70.01"),
+        (span_request(), "ss4o_traces-default-namespace"),
     ] {
-        let lines = json_lines(&encoded(backend::<opensearch::Arguments>(&text), &request));
+        let lines = json_lines(&encoded_body(
+            build_backend::<opensearch::Arguments>(&text),
+            &request,
+        ));
         assert_eq!(lines[0]["create"]["_index"], index);
     }
     for (argument, value) in [
@@ -292,7 +296,8 @@ fn opensearch_fills_in_index_names() {
         ("traces_index_time_format", "YYYY"),
     ] {
         let error =
-            backend::<opensearch::Arguments>(&format!("{CLIENT}\n{argument} = {value:?}")).err();
+            build_backend::<opensearch::Arguments>(&format!("{CLIENT}\n{argument} = {value:?}"))
+                .err();
         assert!(error.unwrap().starts_with(argument), "{value}");
     }
 }
@@ -309,9 +314,11 @@ async fn bulk_response_decides_each_document() {
     let items = results
         .map(|(status, kind)| json!({ "create": { "status": status, "error": { "type": kind } } }));
     let response = [(200, json!({ "items": items }))];
-    let verdict = send::<opensearch::Arguments>("", &response, logs("a", 5, &[])).await;
-    assert_eq!(itemized(verdict), (vec![1], vec![2, 4]));
-    let verdict = send::<opensearch::Arguments>("", &response, logs("a", 6, &[])).await;
+    let verdict =
+        send_to_mock::<opensearch::Arguments>("", &response, logs_request("a", 5, &[])).await;
+    assert_eq!(item_outcomes(verdict), (vec![1], vec![2, 4]));
+    let verdict =
+        send_to_mock::<opensearch::Arguments>("", &response, logs_request("a", 6, &[])).await;
     assert!(
         matches!(verdict, DeliveryVerdict::Failed { .. }),
         "{verdict:?}"
@@ -320,8 +327,12 @@ async fn bulk_response_decides_each_document() {
 
 #[tokio::test]
 async fn translation_stops_at_the_memory_budget() {
-    let verdict =
-        send::<opensearch::Arguments>("", &[], logs(&"x".repeat(50_000), 1000, &[])).await;
+    let verdict = send_to_mock::<opensearch::Arguments>(
+        "",
+        &[],
+        logs_request(&"x".repeat(50_000), 1000, &[]),
+    )
+    .await;
     assert!(
         matches!(verdict, DeliveryVerdict::TooLarge { .. }),
         "{verdict:?}"
@@ -332,25 +343,32 @@ async fn translation_stops_at_the_memory_budget() {
 async fn splunk_continues_after_an_invalid_event() {
     let invalid = json!({ "text": "Invalid data format", "code": 6, "invalid-event-number": 1 });
     let responses = [(400, invalid), (503, json!({ "code": 9 }))];
-    let verdict =
-        send::<splunkhec::Arguments>("splunk { token = \"t\" }", &responses, logs("a", 4, &[]))
-            .await;
-    assert_eq!(itemized(verdict), (vec![1], vec![2, 3]));
+    let verdict = send_to_mock::<splunkhec::Arguments>(
+        "splunk { token = \"t\" }",
+        &responses,
+        logs_request("a", 4, &[]),
+    )
+    .await;
+    assert_eq!(item_outcomes(verdict), (vec![1], vec![2, 3]));
 }
 
 #[tokio::test]
 async fn only_unsent_chunks_are_retried() {
     let responses = [(200, Json::Null), (429, Json::Null)];
-    let verdict =
-        send::<influxdb::Arguments>("payload_max_lines = 2", &responses, logs("a", 5, &[])).await;
-    assert_eq!(itemized(verdict), (vec![], vec![2, 3, 4]));
+    let verdict = send_to_mock::<influxdb::Arguments>(
+        "payload_max_lines = 2",
+        &responses,
+        logs_request("a", 5, &[]),
+    )
+    .await;
+    assert_eq!(item_outcomes(verdict), (vec![], vec![2, 3, 4]));
 }
 
 #[test]
 fn splunk_events_have_metadata_and_no_token() {
     let splunk =
-        || backend::<splunkhec::Arguments>(&format!("{CLIENT}\nsplunk {{ token = \"t\" }}"));
-    let request = logs(
+        || build_backend::<splunkhec::Arguments>(&format!("{CLIENT}\nsplunk {{ token = \"t\" }}"));
+    let request = logs_request(
         "shop",
         1,
         &[
@@ -359,10 +377,10 @@ fn splunk_events_have_metadata_and_no_token() {
         ],
     );
     let event = json!({ "time": 2.0, "host": "unknown", "index": "i", "fields": { "service.name": "shop" }, "event": "a\n\"b\"" });
-    assert_eq!(json_lines(&encoded(splunk(), &request)), [event]);
+    assert_eq!(json_lines(&encoded_body(splunk(), &request)), [event]);
     let bucket = json!({ "service.name": "a b", "metric_type": "Histogram", "le": "+Inf", "metric_name:h_bucket": 3.0 });
     assert_eq!(
-        json_lines(&encoded(splunk(), &histogram()))[3]["fields"],
+        json_lines(&encoded_body(splunk(), &histogram_request()))[3]["fields"],
         bucket
     );
 }
@@ -371,7 +389,10 @@ fn splunk_events_have_metadata_and_no_token() {
 fn influxdb_writes_both_metric_schemas() {
     let lines = |version: u8| {
         let text = format!("{CLIENT}\nmetrics_schema = \"telegraf-prometheus-v{version}\"");
-        encoded(backend::<influxdb::Arguments>(&text), &histogram())
+        encoded_body(
+            build_backend::<influxdb::Arguments>(&text),
+            &histogram_request(),
+        )
     };
     assert_eq!(
         lines(1),
@@ -385,7 +406,7 @@ fn influxdb_writes_both_metric_schemas() {
 
 #[test]
 fn syslog_frames_each_record_as_one_message() {
-    let request = logs(
+    let request = logs_request(
         "a",
         1,
         &[
@@ -394,6 +415,7 @@ fn syslog_frames_each_record_as_one_message() {
             ("priority", "999"),
         ],
     );
+
     for (argument, expected) in [
         (
             "",
@@ -410,7 +432,7 @@ fn syslog_frames_each_record_as_one_message() {
     ] {
         let text = format!("endpoint = \"::1\"\ntls {{ insecure = true }}\n{argument}");
         assert_eq!(
-            encoded(backend::<syslog::Arguments>(&text), &request),
+            encoded_body(build_backend::<syslog::Arguments>(&text), &request),
             expected
         );
     }
@@ -418,12 +440,12 @@ fn syslog_frames_each_record_as_one_message() {
 
 #[test]
 fn syslog_header_has_the_severity_service_and_process() {
-    let record = json!({ "severityNumber": 21, "attributes": attributes(&[("hostname", "web"), ("proc_id", "4242")]) });
-    let request = request(Signal::Logs, "sshd", json!([record]));
+    let record = json!({ "severityNumber": 21, "attributes": json_attributes(&[("hostname", "web"), ("proc_id", "4242")]) });
+    let request = export_request(Signal::Logs, "sshd", json!([record]));
     let text = "endpoint = \"::1\"\nnetwork = \"udp\"\nprotocol = \"rfc3164\"";
 
     assert_eq!(
-        encoded(backend::<syslog::Arguments>(text), &request),
+        encoded_body(build_backend::<syslog::Arguments>(text), &request),
         "<162>Jan  1 00:00:02 web sshd[4242]:\n"
     );
 }
@@ -434,9 +456,13 @@ async fn file_is_rotated_when_its_format_changes() {
     let path = directory.path().join("out");
     let mut contents = Vec::new();
     for argument in ["", "compression = \"zstd\"", "format = \"proto\"", ""] {
-        let backend = backend::<file::Arguments>(&format!("path = {path:?}\n{argument}")).unwrap();
+        let backend =
+            build_backend::<file::Arguments>(&format!("path = {path:?}\n{argument}")).unwrap();
         for _ in 0..2 {
-            assert_eq!(backend.send(span()).await, DeliveryVerdict::Delivered);
+            assert_eq!(
+                backend.send(span_request()).await,
+                DeliveryVerdict::Delivered
+            );
         }
         contents.push(std::fs::read(&path).unwrap());
     }
@@ -460,7 +486,7 @@ fn zipkin_span_has_endpoints_and_status() {
         "tags": { "error": "true", "otel.status_code": "ERROR" },
     });
     assert_eq!(
-        json_lines(&encoded(backend::<zipkin::Arguments>(CLIENT), &span())[1..]),
+        json_lines(&encoded_body(build_backend::<zipkin::Arguments>(CLIENT), &span_request())[1..]),
         [expected]
     );
 }
@@ -472,15 +498,15 @@ async fn grouped_files_stay_in_their_directory() {
     let text = format!(
         "path = {path:?}\ngroup_by {{\nenabled = true\nresource_attribute = \"service.name\"\n}}"
     );
-    let backend = backend::<file::Arguments>(&text).unwrap();
+    let backend = build_backend::<file::Arguments>(&text).unwrap();
     assert_eq!(
-        backend.send(logs("a/b", 2, &[])).await,
+        backend.send(logs_request("a/b", 2, &[])).await,
         DeliveryVerdict::Delivered
     );
     assert!(directory.path().join("out/a/b.json").is_file());
     for value in ["../b", ""] {
         assert_eq!(
-            itemized(backend.send(logs(value, 2, &[])).await),
+            item_outcomes(backend.send(logs_request(value, 2, &[])).await),
             (vec![0, 1], vec![])
         );
     }
@@ -489,26 +515,27 @@ async fn grouped_files_stay_in_their_directory() {
 #[test]
 fn clickhouse_rows_have_the_collectors_columns() {
     let row = |request: &ExportRequest| {
-        let record = encoded(backend::<clickhouse::Arguments>(CLIENT), request);
+        let record = encoded_body(build_backend::<clickhouse::Arguments>(CLIENT), request);
         json_lines(&record[1..]).remove(0)
     };
-    let log = row(&logs("shop", 1, &[("b", "1"), ("a", "2")]));
+    let log = row(&logs_request("shop", 1, &[("b", "1"), ("a", "2")]));
     assert_eq!(log["LogAttributes"].to_string(), r#"{"a":"2","b":"1"}"#);
     assert_eq!(log["ServiceName"], "shop");
     assert_eq!(log["Timestamp"], "1970-01-01T00:00:02Z");
-    assert_eq!(row(&histogram())["TimeUnix"], log["Timestamp"]);
-    assert_eq!(row(&span())["Events.Name"], json!(["retry"]));
-    assert_eq!(row(&histogram())["BucketCounts"], json!([1, 2]));
+    assert_eq!(row(&histogram_request())["TimeUnix"], log["Timestamp"]);
+    assert_eq!(row(&span_request())["Events.Name"], json!(["retry"]));
+    assert_eq!(row(&histogram_request())["BucketCounts"], json!([1, 2]));
 }
 
 #[tokio::test]
 async fn clickhouse_retries_only_the_table_that_failed() {
     let points = json!({ "dataPoints": [{ "asInt": "1" }] });
     let metrics = json!([{ "name": "a", "sum": points }, { "name": "b", "gauge": points }]);
-    let request = request(Signal::Metrics, "shop", metrics);
+    let request = export_request(Signal::Metrics, "shop", metrics);
     let responses = [(200, json!({})), (503, json!({}))];
-    let verdict = send::<clickhouse::Arguments>("create_schema = false", &responses, request);
-    assert_eq!(itemized(verdict.await), (vec![], vec![0]));
+    let verdict =
+        send_to_mock::<clickhouse::Arguments>("create_schema = false", &responses, request);
+    assert_eq!(item_outcomes(verdict.await), (vec![], vec![0]));
 }
 
 #[tokio::test]
@@ -517,7 +544,8 @@ async fn error_text_does_not_override_the_status() {
         "[parent] Data too large, would be [2gb], which is larger than the limit",
         "unable to parse 'ingestion blocked for user'",
     ] {
-        let verdict = send::<opensearch::Arguments>("", &[(429, text.into())], span()).await;
+        let verdict =
+            send_to_mock::<opensearch::Arguments>("", &[(429, text.into())], span_request()).await;
         assert!(
             matches!(verdict, DeliveryVerdict::Retry { .. }),
             "{verdict:?}"
@@ -529,9 +557,9 @@ async fn error_text_does_not_override_the_status() {
 #[test]
 fn client_cannot_select_the_index_of_another_tenant() {
     let text = format!("{CLIENT}\ntenant_attribute = \"data_stream.namespace\"");
-    let request = logs("a", 1, &[("elasticsearch.index", "logs-generic.otel-b")]);
-    let lines = json_lines(&encoded(
-        backend::<elasticsearch::Arguments>(&text),
+    let request = logs_request("a", 1, &[("elasticsearch.index", "logs-generic.otel-b")]);
+    let lines = json_lines(&encoded_body(
+        build_backend::<elasticsearch::Arguments>(&text),
         &request,
     ));
     assert_eq!(lines[0]["create"]["_index"], "logs-generic.otel-default");
@@ -539,8 +567,8 @@ fn client_cannot_select_the_index_of_another_tenant() {
 
 #[test]
 fn ecs_keeps_a_structured_body() {
-    let body = json!({ "kvlistValue": { "values": attributes(&[("a", "b")]) } });
-    let request = request(Signal::Logs, "a", json!([{ "body": body }]));
+    let body = json!({ "kvlistValue": { "values": json_attributes(&[("a", "b")]) } });
+    let request = export_request(Signal::Logs, "a", json!([{ "body": body }]));
     assert_eq!(
         elasticsearch_document("ecs", &request)["message"],
         r#"{"a":"b"}"#
@@ -549,8 +577,11 @@ fn ecs_keeps_a_structured_body() {
 
 #[test]
 fn opensearch_renames_an_attribute_that_is_also_a_parent() {
-    let request = logs("a", 1, &[("a", "1"), ("a-b", "2"), ("a.b", "3")]);
-    let lines = json_lines(&encoded(backend::<opensearch::Arguments>(CLIENT), &request));
+    let request = logs_request("a", 1, &[("a", "1"), ("a-b", "2"), ("a.b", "3")]);
+    let lines = json_lines(&encoded_body(
+        build_backend::<opensearch::Arguments>(CLIENT),
+        &request,
+    ));
     let keys: Vec<_> = lines[1]["attributes"].as_object().unwrap().keys().collect();
     assert_eq!(keys, ["a.value", "a-b", "a.b", "data_stream"]);
 }
@@ -559,9 +590,9 @@ fn opensearch_renames_an_attribute_that_is_also_a_parent() {
 fn influxdb_logs_of_one_second_get_distinct_and_repeatable_times() {
     let mut times = std::collections::BTreeSet::new();
     for host in ["a", "b", "a"] {
-        let lines = encoded(
-            backend::<influxdb::Arguments>(CLIENT),
-            &logs("shop", 100, &[("host", host)]),
+        let lines = encoded_body(
+            build_backend::<influxdb::Arguments>(CLIENT),
+            &logs_request("shop", 100, &[("host", host)]),
         );
         for rest in lines.split("time_unix_nano=2000000000i ").skip(1) {
             times.insert(rest.lines().next().unwrap().parse::<u64>().unwrap());
@@ -573,9 +604,9 @@ fn influxdb_logs_of_one_second_get_distinct_and_repeatable_times() {
 #[test]
 fn influxdb_tenant_is_a_tag() {
     let text = format!("{CLIENT}\ntenant_attribute = \"tenant\"");
-    let line = encoded(
-        backend::<influxdb::Arguments>(&text),
-        &logs("a", 1, &[("tenant", "t")]),
+    let line = encoded_body(
+        build_backend::<influxdb::Arguments>(&text),
+        &logs_request("a", 1, &[("tenant", "t")]),
     );
     assert!(line.starts_with("logs,service.name=a,tenant=t "), "{line}");
 }
@@ -592,10 +623,9 @@ fn elasticsearch_maps_each_metric_type() {
     let hint =
         json!({ "arrayValue": { "values": [{ "stringValue": "aggregate_metric_double" }] } });
     let hints = json!([{ "key": "elasticsearch.mapping.hints", "value": hint }]);
-    let (totals, summary) = (
-        json!({ "count": "2", "sum": 3 }),
-        json!({ "sum": 3.0, "value_count": 2 }),
-    );
+    let totals = json!({ "count": "2", "sum": 3 });
+    let summary = json!({ "sum": 3.0, "value_count": 2 });
+
     for (kind, temporality, point, template, value) in [
         (
             "gauge",
@@ -638,9 +668,9 @@ fn elasticsearch_maps_each_metric_type() {
         ),
     ] {
         let data = json!({ "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": [point] });
-        let request = request(Signal::Metrics, "a", json!([{ "name": "m", kind: data }]));
-        let lines = json_lines(&encoded(
-            backend::<elasticsearch::Arguments>(CLIENT),
+        let request = export_request(Signal::Metrics, "a", json!([{ "name": "m", kind: data }]));
+        let lines = json_lines(&encoded_body(
+            build_backend::<elasticsearch::Arguments>(CLIENT),
             &request,
         ));
         assert_eq!(lines[0]["create"]["_index"], "metrics-generic.otel-default");
@@ -655,14 +685,15 @@ fn elasticsearch_maps_each_metric_type() {
 #[tokio::test]
 async fn elasticsearch_point_conflict_is_delivered_only_for_a_retry() {
     let response = [(200, json!({ "items": [{ "create": { "status": 409 } }] }))];
-    let verdict = send::<elasticsearch::Arguments>("", &response, histogram()).await;
-    assert_eq!(itemized(verdict), (vec![0], vec![]));
+    let verdict =
+        send_to_mock::<elasticsearch::Arguments>("", &response, histogram_request()).await;
+    assert_eq!(item_outcomes(verdict), (vec![0], vec![]));
     let retry = ExportRequest {
         again: true,
-        ..histogram()
+        ..histogram_request()
     };
     assert_eq!(
-        send::<elasticsearch::Arguments>("", &response, retry).await,
+        send_to_mock::<elasticsearch::Arguments>("", &response, retry).await,
         DeliveryVerdict::Delivered
     );
 }
@@ -677,8 +708,12 @@ async fn splunk_delivers_only_after_indexer_acknowledgement() {
         (200, json!({ "acks": { "3": true } })),
     ];
     for (timeout, count, is_delivered) in [("1m", 4, true), ("250ms", 2, false), ("0s", 1, true)] {
-        let verdict =
-            send::<splunkhec::Arguments>(&text(timeout), &responses[..count], span()).await;
+        let verdict = send_to_mock::<splunkhec::Arguments>(
+            &text(timeout),
+            &responses[..count],
+            span_request(),
+        )
+        .await;
         assert_eq!(verdict == DeliveryVerdict::Delivered, is_delivered);
         assert_eq!(
             matches!(verdict, DeliveryVerdict::Retry { .. }),
@@ -695,13 +730,16 @@ async fn splunk_rejects_only_the_events_of_an_incorrect_index() {
     );
     let address = mock_server(vec![incorrect.clone(), (200, String::new()), incorrect]).await;
     let text = format!("splunk {{ token = \"t\" }}\nclient {{ endpoint = \"http://{address}\" }}");
-    let backend = backend::<splunkhec::Arguments>(&text).unwrap();
+    let backend = build_backend::<splunkhec::Arguments>(&text).unwrap();
     let records = ["a", "b", "a", "b"]
-        .map(|index| json!({ "attributes": attributes(&[("com.splunk.index", index)]) }));
-    let request = request(Signal::Logs, "a", json!(records));
+        .map(|index| json!({ "attributes": json_attributes(&[("com.splunk.index", index)]) }));
+    let request = export_request(Signal::Logs, "a", json!(records));
     assert!(matches!(
         backend.send(request.clone()).await,
         DeliveryVerdict::Retry { .. }
     ));
-    assert_eq!(itemized(backend.send(request).await), (vec![1, 3], vec![]));
+    assert_eq!(
+        item_outcomes(backend.send(request).await),
+        (vec![1, 3], vec![])
+    );
 }

@@ -18,7 +18,7 @@ pub(crate) fn to_json(value: Option<&AnyValue>) -> Json {
         Some(Value::StringValue(text)) => text.as_str().into(),
         Some(Value::BoolValue(flag)) => (*flag).into(),
         Some(Value::IntValue(number)) => (*number).into(),
-        Some(Value::DoubleValue(number)) => float(*number),
+        Some(Value::DoubleValue(number)) => float_to_json(*number),
         Some(Value::BytesValue(bytes)) => BASE64.encode(bytes).into(),
         Some(Value::ArrayValue(array)) => array.values.iter().map(Some).map(to_json).collect(),
         Some(Value::KvlistValue(list)) => to_map(&list.values).into(),
@@ -31,7 +31,7 @@ pub(crate) fn to_map(attributes: &[KeyValue]) -> JsonMap {
 }
 
 /// A number, or a string for the values that JSON lacks.
-pub(crate) fn float(number: f64) -> Json {
+pub(crate) fn float_to_json(number: f64) -> Json {
     match number {
         f64::INFINITY => "+Inf".into(),
         f64::NEG_INFINITY => "-Inf".into(),
@@ -41,7 +41,7 @@ pub(crate) fn float(number: f64) -> Json {
 }
 
 /// A string unchanged, null as the empty string, and other values as JSON.
-pub(crate) fn text(value: &Json) -> Cow<'_, str> {
+pub(crate) fn to_text(value: &Json) -> Cow<'_, str> {
     match value {
         Json::Null => "".into(),
         Json::String(text) => text.as_str().into(),
@@ -75,13 +75,13 @@ pub(crate) fn hex_id(id: &[u8]) -> String {
     }
 }
 
-pub(crate) fn timestamp(nanoseconds: u64) -> Timestamp {
+pub(crate) fn to_timestamp(nanoseconds: u64) -> Timestamp {
     // Every `u64` is within the supported range.
     Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or(Timestamp::MAX)
 }
 
-pub(crate) fn rfc3339(nanoseconds: u64) -> String {
-    timestamp(nanoseconds).to_string()
+pub(crate) fn format_rfc3339(nanoseconds: u64) -> String {
+    to_timestamp(nanoseconds).to_string()
 }
 
 /// The Collector's name for a span's kind.

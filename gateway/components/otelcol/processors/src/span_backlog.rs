@@ -70,15 +70,15 @@ struct RecentRequests {
 
 impl RecentRequests {
     fn add(&mut self, request: &OtlpPayload) {
-        if request.frame().codec == Codec::Identity || size(request) > CACHED_BYTES_MAX {
+        if request.frame().codec == Codec::Identity || request_bytes(request) > CACHED_BYTES_MAX {
             return;
         }
-        self.bytes += size(request);
+        self.bytes += request_bytes(request);
         self.requests.push_back(request.clone());
         while (self.bytes > CACHED_BYTES_MAX || self.requests.len() > CACHED_REQUESTS_MAX)
             && let Some(oldest) = self.requests.pop_front()
         {
-            self.bytes -= size(&oldest);
+            self.bytes -= request_bytes(&oldest);
         }
     }
 
@@ -88,12 +88,12 @@ impl RecentRequests {
             .requests
             .iter()
             .position(|request| request.frame() == stored.frame())?;
-        self.bytes -= size(stored);
+        self.bytes -= request_bytes(stored);
         self.requests.remove(index)
     }
 }
 
-fn size(request: &OtlpPayload) -> u64 {
+fn request_bytes(request: &OtlpPayload) -> u64 {
     request.frame().plain_length + request.frame().bytes.len() as u64
 }
 
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    fn request(number: u8, plain_length: u64, plain: Option<Bytes>) -> OtlpPayload {
+    fn sample_request(number: u8, plain_length: u64, plain: Option<Bytes>) -> OtlpPayload {
         let frame = OtlpFrame {
             codec: Codec::Gzip,
             bytes: vec![number].into(),
@@ -115,16 +115,16 @@ mod tests {
 
     #[test]
     fn cache_returns_the_newest_bodies_within_its_limits() {
-        for (length, kept) in [(2, 64), (1 << 20, 7), (9 << 20, 0)] {
+        for (length, retained) in [(2, 64), (1 << 20, 7), (9 << 20, 0)] {
             let mut recent = RecentRequests::default();
             let body = |number: u8| Bytes::from(vec![number; 2]);
             for number in 0..100 {
-                recent.add(&request(number, length, Some(body(number))));
+                recent.add(&sample_request(number, length, Some(body(number))));
             }
             for number in (0..100).rev() {
-                let cached = recent.remove(&request(number, length, None));
+                let cached = recent.remove(&sample_request(number, length, None));
                 let cached = cached.map(|request| request.bytes().unwrap());
-                assert_eq!(cached, (number >= 100 - kept).then(|| body(number)));
+                assert_eq!(cached, (number >= 100 - retained).then(|| body(number)));
             }
             assert_eq!(recent.bytes, 0);
         }

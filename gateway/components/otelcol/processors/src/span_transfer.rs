@@ -76,7 +76,7 @@ impl SpanTransfer {
 
     /// Runs a transfer until `workers` ends. `failovers` returns the number of spans that this node
     /// has stored for unavailable owners.
-    pub(crate) async fn run_beside<T>(
+    pub(crate) async fn run_alongside<T>(
         transfer: Option<&Arc<Self>>,
         failovers: impl Fn() -> u64,
         workers: impl Future<Output = T>,

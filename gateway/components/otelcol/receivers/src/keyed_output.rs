@@ -40,9 +40,9 @@ impl KeyedOutput {
     /// Forwards one batch per key. All of them are committed together.
     async fn split_by_key(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let body = batch.payload.otlp_body()?;
-        let key_of = |resource| self.keys.metrics.of(resource).place();
+        let key_of = |resource| self.keys.metrics.ring_key(resource).place();
         let parts = protos::split(Signal::Metrics, &body, SplitGranularity::Resource, key_of);
-        let routing = |place| BatchRouting::Key(RingKey::from_hash(place));
+        let routing = |hash| BatchRouting::Key(RingKey::from_hash(hash));
 
         if let [only] = &parts[..] {
             // The original keeps its compressed form.

@@ -43,7 +43,8 @@ fn with_merged<'a, M: Message + Default>(
     memory: &mut WorkingMemory,
     convert: impl FnOnce(&M, &mut WorkingMemory) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let (mut message, mut charged) = (M::default(), 0);
+    let mut message = M::default();
+    let mut charged = 0;
     for encoded in occurrences {
         let bytes = COPIES * part.decoded_size(encoded);
         memory.reserve(bytes)?;

@@ -61,19 +61,21 @@ impl HostEnvironment {
         url: &str,
         headers: &[(&str, &str)],
     ) -> Result<String, ComponentError> {
-        let mut request = Request::builder().method(method).uri(self.place(url)?);
+        let mut request = Request::builder()
+            .method(method)
+            .uri(self.request_uri(url)?);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let request = request.body(Bytes::new())?;
-        let answer = self
+        let response = self
             .client
             .send_whole(request, self.limit, RESPONSE_BYTES_MAX);
-        let answer = answer.await?;
-        if !answer.status().is_success() {
-            return Err(format!("{url} returned {}", answer.status()).into());
+        let response = response.await?;
+        if !response.status().is_success() {
+            return Err(format!("{url} returned {}", response.status()).into());
         }
-        let text = String::from_utf8_lossy(answer.body());
+        let text = String::from_utf8_lossy(response.body());
         Ok(text.trim().to_owned())
     }
 
@@ -94,15 +96,15 @@ impl HostEnvironment {
         serde_json::from_str(&text).with_context(|| format!("invalid JSON from {url}"))
     }
 
-    fn place(&self, url: &str) -> Result<Uri, String> {
-        let wrong = |error: String| format!("{url:?} is not a valid URL: {error}");
-        let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
+    fn request_uri(&self, url: &str) -> Result<Uri, String> {
+        let invalid = |error: String| format!("{url:?} is not a valid URL: {error}");
+        let uri: Uri = url.parse().map_err(|error| invalid(format!("{error}")))?;
         let Some(mock_address) = &self.mock_address else {
             return Ok(uri);
         };
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let elsewhere = format!("http://{mock_address}{path}").parse();
-        elsewhere.map_err(|error: http::uri::InvalidUri| wrong(error.to_string()))
+        elsewhere.map_err(|error: http::uri::InvalidUri| invalid(error.to_string()))
     }
 }
 

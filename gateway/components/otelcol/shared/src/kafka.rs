@@ -195,13 +195,14 @@ impl SaslBlock {
                 self.password.expose(),
             )?);
         };
-        let signer = Arc::new(Sigv4Signer::of(region, "kafka-cluster", None)?);
+        let signer = Arc::new(Sigv4Signer::for_service(region, "kafka-cluster", None)?);
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let url: http::Uri = url
             .parse()
             .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
         Ok(SaslMechanism::Token(TokenProvider::new(move || {
-            let (signer, url) = (signer.clone(), url.clone());
+            let signer = signer.clone();
+            let url = url.clone();
             Box::pin(async move {
                 Ok((
                     signer.token(&url).await?,

@@ -3,7 +3,7 @@
 /// Encodes pairs as one line.
 pub fn line<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.into_iter();
-    let written = pairs.map(|(name, text)| format!("{}={}", key(name), value(text)));
+    let written = pairs.map(|(name, text)| format!("{}={}", sanitize_key(name), quote_value(text)));
     written.collect::<Vec<_>>().join(" ")
 }
 
@@ -13,12 +13,12 @@ fn is_special(letter: char) -> bool {
 }
 
 /// Removes invalid characters from a key.
-fn key(key: &str) -> String {
+fn sanitize_key(key: &str) -> String {
     key.chars().filter(|letter| !is_special(*letter)).collect()
 }
 
 /// Quotes a value if necessary.
-fn value(value: &str) -> String {
+fn quote_value(value: &str) -> String {
     if value.contains(is_special) {
         serde_json::Value::from(value).to_string()
     } else {

@@ -24,10 +24,10 @@ impl OutputBlock {
     /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
         SignalRouter {
-            logs: fanout(ctx, &self.logs),
-            metrics: fanout(ctx, &self.metrics),
+            logs: build_fanout(ctx, &self.logs),
+            metrics: build_fanout(ctx, &self.metrics),
             profiles: Fanout::default(),
-            traces: fanout(ctx, &self.traces),
+            traces: build_fanout(ctx, &self.traces),
         }
     }
 }
@@ -63,13 +63,13 @@ impl ProfilesOutputBlock {
     /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
         SignalRouter {
-            profiles: fanout(ctx, &self.profiles),
+            profiles: build_fanout(ctx, &self.profiles),
             ..self.stable.outputs(ctx)
         }
     }
 }
 
-fn fanout(ctx: &ComponentContext, handles: &[ConsumerHandle]) -> Fanout {
+fn build_fanout(ctx: &ComponentContext, handles: &[ConsumerHandle]) -> Fanout {
     Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
 }
 
@@ -84,7 +84,7 @@ pub struct SignalRouter {
 
 impl SignalRouter {
     /// The consumers of one signal.
-    pub fn of(&self, signal: impl Into<Signal>) -> &Fanout {
+    pub fn for_signal(&self, signal: impl Into<Signal>) -> &Fanout {
         match signal.into() {
             Signal::Logs => &self.logs,
             Signal::Metrics => &self.metrics,
@@ -100,7 +100,7 @@ impl Consumer for SignalRouter {
             return self.profiles.consume(batch);
         }
         match batch.payload.otlp().map(|otlp| otlp.signal()) {
-            Ok(signal) => self.of(signal).consume(batch),
+            Ok(signal) => self.for_signal(signal).consume(batch),
             Err(refusal) => Box::pin(async { Err(refusal) }),
         }
     }

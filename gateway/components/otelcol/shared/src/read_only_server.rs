@@ -79,7 +79,8 @@ impl ReadOnlyServer {
 
     /// Loads the certificates and the auth handler. `build` calls this to reject an invalid reload.
     pub fn load(&self) -> Result<(ServerConfig, ClientIdentifier), ComponentError> {
-        let (versions, defaults) = (HttpVersions::All, ServerLimits::default());
+        let versions = HttpVersions::All;
+        let defaults = ServerLimits::default();
         let tls = self
             .tls
             .as_ref()
@@ -116,10 +117,12 @@ impl ReadOnlyServer {
         let clients = Arc::new(clients);
         let headers = parse_response_headers(&self.response_headers)?;
         let service = tower::service_fn(move |request: Request<Incoming>| {
-            let (handler, clients, headers) = (handler.clone(), clients.clone(), headers.clone());
+            let handler = handler.clone();
+            let clients = clients.clone();
+            let headers = headers.clone();
             let (head, _) = request.into_parts();
             async move {
-                let mut response = respond(&*handler, &clients, &head).await;
+                let mut response = handle_request(&*handler, &clients, &head).await;
                 clients.add_challenge(&mut response);
                 response.headers_mut().extend(headers);
                 Ok::<_, Infallible>(response)
@@ -148,7 +151,7 @@ pub fn parse_response_headers(
     Ok(parsed)
 }
 
-async fn respond(
+async fn handle_request(
     handler: &impl ReadHandler,
     clients: &ClientIdentifier,
     head: &Parts,

@@ -112,6 +112,7 @@ impl S3Archive {
             )
             .into());
         }
+
         let signer = Sigv4Signer::new(&Sigv4 {
             service_name: "s3".to_owned(),
             ..credentials
@@ -125,6 +126,7 @@ impl S3Archive {
             url if url.contains("://") => url.to_owned(),
             host => format!("{scheme}{host}"),
         };
+
         let zone = match arguments.s3_partition_timezone.as_str() {
             "" | "Local" => TimeZone::system(),
             name => TimeZone::get(name).map_err(|error| {
@@ -138,6 +140,7 @@ impl S3Archive {
         .map_err(|error| {
             ArgumentError::new("s3_partition_format", format!("is invalid: {error}"))
         })?;
+
         let endpoint = parse_url("endpoint", &endpoint, "/")?;
         let tls = (endpoint.scheme() == "https")
             .then(|| ClientTls::awaiting_files(TlsSettings::default(), false, &["http/1.1"]));
@@ -180,10 +183,8 @@ impl S3Archive {
 
     /// The URL of an object, or of the bucket if `key` is empty.
     pub fn url(&self, bucket: &str, key: &str, query: &[(&str, &str)]) -> Result<Uri, InvalidUri> {
-        let (scheme, key) = (
-            self.endpoint.scheme(),
-            utf8_percent_encode(key, PATH_ENCODED),
-        );
+        let scheme = self.endpoint.scheme();
+        let key = utf8_percent_encode(key, PATH_ENCODED);
         let base = self.endpoint[Position::BeforeHost..Position::AfterPath].trim_end_matches('/');
         // A wildcard certificate does not cover a name with dots.
         let is_host_label =
@@ -196,6 +197,7 @@ impl S3Archive {
         } else {
             format!("{scheme}://{base}/{bucket}/{key}")
         };
+
         for (index, (name, value)) in query.iter().enumerate() {
             let separator = if index == 0 { '?' } else { '&' };
             url.push_str(&format!(

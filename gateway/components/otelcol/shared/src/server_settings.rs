@@ -198,7 +198,7 @@ impl GrpcSettings {
 
     /// Maximum message size on the wire, in bytes.
     pub fn message_max(&self) -> u64 {
-        positive(self.max_recv_msg_size.bytes()).unwrap_or(GRPC_MESSAGE_SIZE)
+        non_zero(self.max_recv_msg_size.bytes()).unwrap_or(GRPC_MESSAGE_SIZE)
     }
 
     /// Maximum message size after decompression, in bytes.
@@ -211,7 +211,7 @@ impl GrpcSettings {
         let defaults = ServerLimits::default();
         let parameters = &self.keepalive.server_parameters;
         let size = |size: Option<ByteSize>| {
-            positive(size?.bytes()).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+            non_zero(size?.bytes()).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
         };
         ServerLimits {
             connections: connection_limit(self.max_connections),
@@ -219,10 +219,10 @@ impl GrpcSettings {
                 0 => defaults.concurrent_streams,
                 streams => streams,
             },
-            idle_timeout: some(parameters.max_connection_idle),
-            age: parameters.max_connection_age.and_then(some),
-            age_grace: some(parameters.max_connection_age_grace),
-            ping_interval: some(parameters.time),
+            idle_timeout: non_zero_duration(parameters.max_connection_idle),
+            age: parameters.max_connection_age.and_then(non_zero_duration),
+            age_grace: non_zero_duration(parameters.max_connection_age_grace),
+            ping_interval: non_zero_duration(parameters.time),
             ping_timeout: parameters.timeout,
             ping_policy: self
                 .keepalive
@@ -285,7 +285,7 @@ impl HttpSettings {
 
     /// Maximum body size on the wire, in bytes.
     pub fn body_max(&self) -> u64 {
-        positive(self.max_request_body_size.bytes()).unwrap_or(HTTP_BODY_SIZE)
+        non_zero(self.max_request_body_size.bytes()).unwrap_or(HTTP_BODY_SIZE)
     }
 
     /// Maximum body size after decompression, in bytes.
@@ -298,9 +298,10 @@ impl HttpSettings {
         let defaults = ServerLimits::default();
         ServerLimits {
             connections: connection_limit(self.max_connections),
-            age: self.max_connection_age.and_then(some),
-            header_timeout: some(self.read_header_timeout).unwrap_or(defaults.header_timeout),
-            idle_timeout: some(self.idle_timeout),
+            age: self.max_connection_age.and_then(non_zero_duration),
+            header_timeout: non_zero_duration(self.read_header_timeout)
+                .unwrap_or(defaults.header_timeout),
+            idle_timeout: non_zero_duration(self.idle_timeout),
             keep_alive: self.keep_alives_enabled,
             ..defaults
         }
@@ -348,10 +349,10 @@ impl CorsBlock {
 }
 
 /// Returns `None` for a zero duration.
-fn some(duration: Duration) -> Option<Duration> {
+fn non_zero_duration(duration: Duration) -> Option<Duration> {
     Some(duration).filter(|duration| !duration.is_zero())
 }
 
-fn positive(number: u64) -> Option<u64> {
+fn non_zero(number: u64) -> Option<u64> {
     Some(number).filter(|number| *number > 0)
 }

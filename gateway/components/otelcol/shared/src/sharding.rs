@@ -45,7 +45,7 @@ impl ShardingKeys {
         traces: ShardingKey::TraceId,
     };
 
-    fn of(self, signal: Signal) -> ShardingKey {
+    fn for_signal(self, signal: Signal) -> ShardingKey {
         match signal {
             Signal::Logs => self.logs,
             Signal::Metrics => self.metrics,
@@ -63,10 +63,10 @@ impl ShardingKey {
     }
 
     /// The ring key of an encoded resource or span.
-    pub fn of(self, piece: &[u8]) -> RingKey {
+    pub fn ring_key(self, piece: &[u8]) -> RingKey {
         match self {
             Self::Resource => RingKey::from_hash(resource(piece)),
-            Self::Service => service(piece),
+            Self::Service => service_key(piece),
             Self::TraceId => RingKey::of(Span::new(piece).trace_id()),
         }
     }
@@ -83,13 +83,14 @@ pub fn resource(piece: &[u8]) -> u64 {
     xxh3_64(&sum.to_be_bytes())
 }
 
-fn service(piece: &[u8]) -> RingKey {
+fn service_key(piece: &[u8]) -> RingKey {
     let resource = Resource::new(piece);
     let text = |key| {
         let value = resource.attribute(key);
         value.and_then(|value| value.as_str()).unwrap_or_default()
     };
-    let (namespace, name) = (text("service.namespace"), text("service.name"));
+    let namespace = text("service.namespace");
+    let name = text("service.name");
     RingKey::of(format!("{namespace}\0{name}").as_bytes())
 }
 
@@ -108,26 +109,28 @@ impl ShardFormat for ShardingKeys {
         let Some(signal) = signal.otlp() else {
             // Profiles stay together, because each shard would repeat much of the dictionary.
             let first = protos::resources(&body).next().map(Resource::bytes);
-            let position = ShardingKey::Resource.of(first.unwrap_or_default());
+            let position = ShardingKey::Resource.ring_key(first.unwrap_or_default());
             workload.weigh(vec![(position, body.len() as u64)]);
             let owner = ring.owner_index(position).unwrap_or_default();
             return Ok(vec![(owner, payload.clone())]);
         };
-        let key = self.of(signal);
+
+        let key = self.for_signal(signal);
         let mut costs = Vec::new();
-        let place = |piece: &[u8]| {
-            let position = key.of(piece);
+        let hash_of = |piece: &[u8]| {
+            let position = key.ring_key(piece);
             // No single trace is heavy enough to pin.
             if key != ShardingKey::TraceId {
                 costs.push((position, piece.len() as u64));
             }
             position.place()
         };
-        let owner = |place| {
-            ring.owner_index(RingKey::from_hash(place))
+        let owner = |hash| {
+            ring.owner_index(RingKey::from_hash(hash))
                 .unwrap_or_default() as u64
         };
-        let parts = protos::split_mapped(signal, &body, key.grain(), place, owner);
+
+        let parts = protos::split_mapped(signal, &body, key.grain(), hash_of, owner);
         workload.weigh(costs);
         let shards = parts.into_iter().map(|part| {
             let otlp = OtlpPayload::shard(signal, part.items, part.body);
@@ -174,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    fn attribute(key: &str, value: &str) -> KeyValue {
+    fn text_attribute(key: &str, value: &str) -> KeyValue {
         KeyValue {
             key: key.to_owned(),
             value: Some(AnyValue {
@@ -184,8 +187,10 @@ mod tests {
         }
     }
 
-    fn spans(attributes: &[(&str, &str)], traces: &[u8]) -> ResourceSpans {
-        let attributes = attributes.iter().map(|(key, value)| attribute(key, value));
+    fn resource_spans(attributes: &[(&str, &str)], traces: &[u8]) -> ResourceSpans {
+        let attributes = attributes
+            .iter()
+            .map(|(key, value)| text_attribute(key, value));
         let span = |trace: &u8| Span {
             trace_id: vec![*trace; 16],
             span_id: vec![1; 8],
@@ -206,20 +211,21 @@ mod tests {
 
     #[test]
     fn resource_key_ignores_attribute_order() {
-        let one = spans(&[("a", "1"), ("b", "2")], &[]).encode_to_vec();
-        let turned = spans(&[("b", "2"), ("a", "1")], &[]).encode_to_vec();
-        let other = spans(&[("a", "2"), ("b", "1")], &[]).encode_to_vec();
-        let key = |piece: &[u8]| ShardingKey::Resource.of(piece);
+        let one = resource_spans(&[("a", "1"), ("b", "2")], &[]).encode_to_vec();
+        let turned = resource_spans(&[("b", "2"), ("a", "1")], &[]).encode_to_vec();
+        let other = resource_spans(&[("a", "2"), ("b", "1")], &[]).encode_to_vec();
+        let key = |piece: &[u8]| ShardingKey::Resource.ring_key(piece);
         assert_eq!(key(&one), key(&turned));
         assert_ne!(key(&one), key(&other));
-        let pod = |name| spans(&[("service.name", "s"), ("pod", name)], &[]).encode_to_vec();
+        let pod =
+            |name| resource_spans(&[("service.name", "s"), ("pod", name)], &[]).encode_to_vec();
         assert_eq!(
-            ShardingKey::Service.of(&pod("a")),
-            ShardingKey::Service.of(&pod("b"))
+            ShardingKey::Service.ring_key(&pod("a")),
+            ShardingKey::Service.ring_key(&pod("b"))
         );
         assert_ne!(
-            ShardingKey::Service.of(&pod("a")),
-            ShardingKey::Service.of(&one)
+            ShardingKey::Service.ring_key(&pod("a")),
+            ShardingKey::Service.ring_key(&one)
         );
     }
 
@@ -227,15 +233,15 @@ mod tests {
     fn a_trace_is_not_split_between_owners() {
         let request = ExportTraceServiceRequest {
             resource_spans: vec![
-                spans(&[("a", "1")], &[1, 2, 3, 4, 1]),
-                spans(&[("b", "2")], &[3, 1]),
+                resource_spans(&[("a", "1")], &[1, 2, 3, 4, 1]),
+                resource_spans(&[("b", "2")], &[3, 1]),
             ],
         };
         let body = Bytes::from(request.encode_to_vec());
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
         let key = ShardingKey::TraceId;
         let parts = protos::split(Signal::Traces, &body, key.grain(), |piece| {
-            ring.owner_index(key.of(piece)).unwrap() as u64
+            ring.owner_index(key.ring_key(piece)).unwrap() as u64
         });
         assert_eq!(parts.iter().map(|part| part.items).sum::<u64>(), 7);
         let mut owners = std::collections::BTreeMap::new();

@@ -89,30 +89,30 @@ pub fn pattern(source: &str) -> Result<Regex, RegexError> {
 }
 
 /// Converts OTTL errors to diagnostics that point into the list elements they came from.
-pub fn explain(wrong: &[StatementError], lists: &[(&'static str, &[String])]) -> Invalid {
-    let placed = |wrong: &StatementError| {
-        let place = lists.iter().find_map(|(name, texts)| {
-            let element = texts.iter().position(|text| *text == wrong.text)?;
+pub fn locate_errors(errors: &[StatementError], lists: &[(&'static str, &[String])]) -> Invalid {
+    let locate = |error: &StatementError| {
+        let location = lists.iter().find_map(|(name, texts)| {
+            let element = texts.iter().position(|text| *text == error.text)?;
             Some((*name, element))
         });
-        match place {
-            Some((name, element)) => Invalid::from((name, format!("is invalid: {wrong}")))
-                .within(element, wrong.error.offset),
-            None => Invalid::from(wrong.to_string()),
+        match location {
+            Some((name, element)) => Invalid::from((name, format!("is invalid: {error}")))
+                .within(element, error.error.offset),
+            None => Invalid::from(error.to_string()),
         }
     };
-    let all = wrong.iter().map(placed).reduce(Invalid::and);
+    let all = errors.iter().map(locate).reduce(Invalid::and);
     all.unwrap_or_else(|| Invalid::from("is invalid"))
 }
 
 /// Joins errors into one line.
-pub fn sentence(wrong: &[StatementError]) -> String {
-    let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
-    each.join("; ")
+pub fn join_errors(errors: &[StatementError]) -> String {
+    let messages: Vec<String> = errors.iter().map(StatementError::to_string).collect();
+    messages.join("; ")
 }
 
 /// Returns the client information that statements can read.
-pub fn client(context: &BatchContext) -> ClientInfo {
+pub fn client_info(context: &BatchContext) -> ClientInfo {
     let mut client = ClientInfo {
         address: context.client,
         ..ClientInfo::default()
@@ -164,7 +164,7 @@ mod tests {
             (attribute_key("username"), "eve".to_owned()),
             pair("x-team", "b"),
         ]);
-        let client = client(&BatchContext {
+        let client = client_info(&BatchContext {
             metadata,
             ..BatchContext::default()
         });

@@ -8,7 +8,7 @@ use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 use serde_json::json;
 
 /// Formats a value with its type: `Str(a)`, `Map({"a":1})`.
-pub fn typed(value: Option<&AnyValue>) -> String {
+pub fn format_typed(value: Option<&AnyValue>) -> String {
     let kind = match value.and_then(|value| value.value.as_ref()) {
         None => return "Empty()".to_owned(),
         Some(Value::StringValue(_) | Value::StringValueStrindex(_)) => "Str",
@@ -19,11 +19,11 @@ pub fn typed(value: Option<&AnyValue>) -> String {
         Some(Value::KvlistValue(_)) => "Map",
         Some(Value::BytesValue(_)) => "Bytes",
     };
-    format!("{kind}({})", plain(value))
+    format!("{kind}({})", format_plain(value))
 }
 
 /// Formats a value without its type. Lists and maps become JSON.
-pub fn plain(value: Option<&AnyValue>) -> String {
+pub fn format_plain(value: Option<&AnyValue>) -> String {
     match json_value(value) {
         serde_json::Value::Null => String::new(),
         serde_json::Value::String(text) => text,
@@ -57,26 +57,25 @@ pub fn json_value(value: Option<&AnyValue>) -> serde_json::Value {
 }
 
 /// Formats attributes as ` a=1 b=2`, with a space before each.
-pub fn pairs(attributes: &[KeyValue]) -> String {
+pub fn format_pairs(attributes: &[KeyValue]) -> String {
     attributes.iter().fold(String::new(), |mut text, pair| {
-        let _ = write!(text, " {}={}", pair.key, plain(pair.value.as_ref()));
+        let _ = write!(text, " {}={}", pair.key, format_plain(pair.value.as_ref()));
         text
     })
 }
 
 /// Encodes an ID as hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
+pub fn format_id(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }
 
 /// Formats a time like Go: `2023-11-11 04:49:03.50935117 +0000 UTC`.
-pub fn time(unix_nanoseconds: u64) -> String {
-    let (seconds, nanoseconds) = (
-        unix_nanoseconds / 1_000_000_000,
-        unix_nanoseconds % 1_000_000_000,
-    );
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    let (year, month, day) = date(days);
+pub fn format_time(unix_nanoseconds: u64) -> String {
+    let seconds = unix_nanoseconds / 1_000_000_000;
+    let nanoseconds = unix_nanoseconds % 1_000_000_000;
+    let days = seconds / 86_400;
+    let rest = seconds % 86_400;
+    let (year, month, day) = civil_date(days);
     let mut text = format!(
         "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}",
         rest / 3600,
@@ -92,11 +91,12 @@ pub fn time(unix_nanoseconds: u64) -> String {
 
 /// Converts days since the Unix epoch to a date. Years start in March internally, so that the leap
 /// day comes last.
-fn date(days: u64) -> (u64, u64, u64) {
+fn civil_date(days: u64) -> (u64, u64, u64) {
     const DAYS_OF_400_YEARS: u64 = 146_097;
     const DAYS_BEFORE_1970: u64 = 719_468;
     let days = days + DAYS_BEFORE_1970;
-    let (era, day) = (days / DAYS_OF_400_YEARS, days % DAYS_OF_400_YEARS);
+    let era = days / DAYS_OF_400_YEARS;
+    let day = days % DAYS_OF_400_YEARS;
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    fn value(value: Value) -> AnyValue {
+    fn any_value_of(value: Value) -> AnyValue {
         AnyValue { value: Some(value) }
     }
 
@@ -123,15 +123,16 @@ mod tests {
     fn formats_values_with_type() {
         let pair = |key: &str, inner| KeyValue {
             key: key.to_owned(),
-            value: Some(value(inner)),
+            value: Some(any_value_of(inner)),
             ..KeyValue::default()
         };
         let list = ArrayValue {
-            values: vec![value(Value::IntValue(1)), AnyValue::default()],
+            values: vec![any_value_of(Value::IntValue(1)), AnyValue::default()],
         };
         let map = KeyValueList {
             values: vec![pair("a", Value::DoubleValue(1.5))],
         };
+
         for (inner, expected) in [
             (Value::StringValue("a b".into()), "Str(a b)"),
             (Value::BoolValue(true), "Bool(true)"),
@@ -142,11 +143,12 @@ mod tests {
             (Value::ArrayValue(list), "Slice([1,null])"),
             (Value::KvlistValue(map), "Map({\"a\":1.5})"),
         ] {
-            assert_eq!(typed(Some(&value(inner))), expected);
+            assert_eq!(format_typed(Some(&any_value_of(inner))), expected);
         }
-        assert_eq!(typed(None), "Empty()");
+
+        assert_eq!(format_typed(None), "Empty()");
         assert_eq!(
-            pairs(&[
+            format_pairs(&[
                 pair("a", Value::IntValue(1)),
                 pair("b", Value::BoolValue(false))
             ]),
@@ -170,7 +172,7 @@ mod tests {
             (4_107_542_400_000_000_000, "2100-03-01 00:00:00 +0000 UTC"),
             (u64::MAX, "2554-07-21 23:34:33.709551615 +0000 UTC"),
         ] {
-            assert_eq!(time(nanoseconds), expected);
+            assert_eq!(format_time(nanoseconds), expected);
         }
     }
 }

@@ -20,40 +20,42 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     ),
     component::<mimir::rules::kubernetes::Component>("mimir.rules.kubernetes"),
-    exporter::<exporter::apache::ApacheSource>("prometheus.exporter.apache"),
-    exporter::<exporter::azure::AzureSource>("prometheus.exporter.azure"),
-    exporter::<exporter::blackbox::BlackboxSource>("prometheus.exporter.blackbox"),
-    exporter::<exporter::cadvisor::CadvisorSource>("prometheus.exporter.cadvisor"),
-    exporter::<exporter::cloudwatch::CloudWatchSource>("prometheus.exporter.cloudwatch"),
-    exporter::<exporter::consul::ConsulSource>("prometheus.exporter.consul"),
-    exporter::<exporter::dnsmasq::DnsmasqSource>("prometheus.exporter.dnsmasq"),
-    exporter::<exporter::elasticsearch::ElasticsearchSource>("prometheus.exporter.elasticsearch"),
-    exporter::<exporter::gcp::GcpSource>("prometheus.exporter.gcp"),
-    exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
+    define_exporter::<exporter::apache::ApacheSource>("prometheus.exporter.apache"),
+    define_exporter::<exporter::azure::AzureSource>("prometheus.exporter.azure"),
+    define_exporter::<exporter::blackbox::BlackboxSource>("prometheus.exporter.blackbox"),
+    define_exporter::<exporter::cadvisor::CadvisorSource>("prometheus.exporter.cadvisor"),
+    define_exporter::<exporter::cloudwatch::CloudWatchSource>("prometheus.exporter.cloudwatch"),
+    define_exporter::<exporter::consul::ConsulSource>("prometheus.exporter.consul"),
+    define_exporter::<exporter::dnsmasq::DnsmasqSource>("prometheus.exporter.dnsmasq"),
+    define_exporter::<exporter::elasticsearch::ElasticsearchSource>(
+        "prometheus.exporter.elasticsearch",
+    ),
+    define_exporter::<exporter::gcp::GcpSource>("prometheus.exporter.gcp"),
+    define_exporter::<exporter::github::GitHubSource>("prometheus.exporter.github"),
     #[cfg(feature = "kafka")]
-    exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),
-    exporter::<exporter::memcached::MemcachedSource>("prometheus.exporter.memcached"),
+    define_exporter::<exporter::kafka::KafkaSource>("prometheus.exporter.kafka"),
+    define_exporter::<exporter::memcached::MemcachedSource>("prometheus.exporter.memcached"),
     #[cfg(feature = "mongodb")]
-    exporter::<exporter::mongodb::MongoDbSource>("prometheus.exporter.mongodb"),
+    define_exporter::<exporter::mongodb::MongoDbSource>("prometheus.exporter.mongodb"),
     #[cfg(feature = "mssql")]
-    exporter::<exporter::mssql::SqlServerSource>("prometheus.exporter.mssql"),
+    define_exporter::<exporter::mssql::SqlServerSource>("prometheus.exporter.mssql"),
     #[cfg(feature = "mysql")]
-    exporter::<exporter::mysql::MysqlSource>("prometheus.exporter.mysql"),
+    define_exporter::<exporter::mysql::MysqlSource>("prometheus.exporter.mysql"),
     #[cfg(feature = "oracledb")]
-    exporter::<exporter::oracledb::OracleSource>("prometheus.exporter.oracledb"),
+    define_exporter::<exporter::oracledb::OracleSource>("prometheus.exporter.oracledb"),
     #[cfg(feature = "postgres")]
-    exporter::<exporter::postgres::PostgresSource>("prometheus.exporter.postgres"),
-    exporter::<exporter::process::ProcessSource>("prometheus.exporter.process"),
-    exporter::<exporter::redis::RedisSource>("prometheus.exporter.redis"),
+    define_exporter::<exporter::postgres::PostgresSource>("prometheus.exporter.postgres"),
+    define_exporter::<exporter::process::ProcessSource>("prometheus.exporter.process"),
+    define_exporter::<exporter::redis::RedisSource>("prometheus.exporter.redis"),
     component::<exporter::own::Component>("prometheus.exporter.self"),
-    exporter::<exporter::snmp::SnmpSource>("prometheus.exporter.snmp"),
-    exporter::<exporter::squid::SquidSource>("prometheus.exporter.squid"),
+    define_exporter::<exporter::snmp::SnmpSource>("prometheus.exporter.snmp"),
+    define_exporter::<exporter::squid::SquidSource>("prometheus.exporter.squid"),
     Definition::component::<exporter::r#static::Component>(
         "prometheus.exporter.static",
         Stability::Experimental,
     ),
-    exporter::<exporter::statsd::StatsdServer>("prometheus.exporter.statsd"),
-    exporter::<exporter::unix::HostSource>("prometheus.exporter.unix"),
+    define_exporter::<exporter::statsd::StatsdServer>("prometheus.exporter.statsd"),
+    define_exporter::<exporter::unix::HostSource>("prometheus.exporter.unix"),
     component::<operator::podmonitors::Component>("prometheus.operator.podmonitors"),
     component::<operator::probes::Component>("prometheus.operator.probes"),
     Definition::component::<operator::scrapeconfigs::Component>(
@@ -65,6 +67,6 @@ pub static TABLE: &[Definition] = &[
 ];
 
 /// Defines an exporter component.
-const fn exporter<S: MetricsSource>(name: &'static str) -> Definition {
+const fn define_exporter<S: MetricsSource>(name: &'static str) -> Definition {
     component::<ExporterComponent<S>>(name)
 }

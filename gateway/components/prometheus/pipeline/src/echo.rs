@@ -78,9 +78,11 @@ impl Component {
     /// a broken console does not hold up other destinations.
     async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let requested = batch.payload.prometheus()?;
-        let (body, items, format) = (requested.body().clone(), requested.items(), self.format);
+        let body = requested.body().clone();
+        let items = requested.items();
+        let format = self.format;
         let shown = tokio::task::spawn_blocking(move || {
-            let text = render(&body, format);
+            let text = render_samples(&body, format);
             let mut console = std::io::stdout().lock();
             console.write_all(text.as_bytes())?;
             console.flush()
@@ -94,7 +96,8 @@ impl Component {
             }
             Err(_) => ItemOutcome::Dropped("not_written"),
         };
-        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
+        let ledger = self.ctx.services().ledger();
+        let tenant = &batch.context.tenant;
         for outcome in [ItemOutcome::Accepted, outcome] {
             ledger.count(self.ctx.id(), batch.signal(), tenant, outcome, items);
         }
@@ -106,11 +109,11 @@ impl Component {
 const DESCRIBED_SERIES_MAX: usize = 1000;
 
 /// Formats the first series of a request for live debugging.
-pub(super) fn describe(body: &[u8]) -> String {
+pub(super) fn describe_request(body: &[u8]) -> String {
     let mut text = String::new();
     let mut all = series(body);
     for series in all.by_ref().take(DESCRIBED_SERIES_MAX) {
-        line(&mut text, series, OutputFormat::Text);
+        write_series(&mut text, series, OutputFormat::Text);
     }
     match all.count() {
         0 => {}
@@ -128,12 +131,13 @@ pub fn samples(body: &[u8]) -> Vec<(String, i64)> {
         let mut name = String::new();
         write_labels(&mut name, series.labels());
         let samples = series.samples().map(|sample| {
-            let text = format!("{name} {}", number(sample.value));
+            let text = format!("{name} {}", format_number(sample.value));
             (text, sample.timestamp)
         });
         all.extend(samples);
         let histograms = series.histograms().map(|histogram| {
-            let (count, sum) = (number(histogram.count()), number(histogram.sum()));
+            let count = format_number(histogram.count());
+            let sum = format_number(histogram.sum());
             let text = format!("{name} count {count} sum {sum}");
             (text, histogram.timestamp())
         });
@@ -143,10 +147,10 @@ pub fn samples(body: &[u8]) -> Vec<(String, i64)> {
 }
 
 /// Formats the samples of a request, one per line.
-fn render(body: &[u8], format: OutputFormat) -> String {
+fn render_samples(body: &[u8], format: OutputFormat) -> String {
     let mut text = String::new();
     for series in series(body) {
-        line(&mut text, series, format);
+        write_series(&mut text, series, format);
     }
     if format == OutputFormat::OpenMetrics {
         text.push_str("# EOF\n");
@@ -154,32 +158,36 @@ fn render(body: &[u8], format: OutputFormat) -> String {
     text
 }
 
-fn line(out: &mut String, series: SeriesView<'_>, format: OutputFormat) {
+fn write_series(out: &mut String, series: SeriesView<'_>, format: OutputFormat) {
     let mut name = String::new();
     write_labels(&mut name, series.labels());
     let time = |milliseconds: i64| match format {
         OutputFormat::Text => milliseconds.to_string(),
         OutputFormat::OpenMetrics => (milliseconds as f64 / 1000.0).to_string(),
     };
+
     let mut exemplars = series.exemplars();
     // Writing to a String cannot fail.
     for sample in series.samples() {
         let _ = write!(
             out,
             "{name} {} {}",
-            number(sample.value),
+            format_number(sample.value),
             time(sample.timestamp)
         );
         if let (OutputFormat::OpenMetrics, Some(exemplar)) = (format, exemplars.next()) {
             let mut labels = String::new();
-            pairs(&mut labels, exemplar.labels());
-            let (value, at) = (number(exemplar.value()), time(exemplar.timestamp()));
+            write_pairs(&mut labels, exemplar.labels());
+            let value = format_number(exemplar.value());
+            let at = time(exemplar.timestamp());
             let _ = write!(out, " # {{{labels}}} {value} {at}");
         }
         out.push('\n');
     }
+
     for histogram in series.histograms() {
-        let (count, sum) = (number(histogram.count()), number(histogram.sum()));
+        let count = format_number(histogram.count());
+        let sum = format_number(histogram.sum());
         let at = time(histogram.timestamp());
         let _ = writeln!(
             out,
@@ -188,7 +196,7 @@ fn line(out: &mut String, series: SeriesView<'_>, format: OutputFormat) {
     }
 }
 
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     match value {
         value if value.is_nan() => "NaN".to_owned(),
         f64::INFINITY => "+Inf".to_owned(),
@@ -205,16 +213,16 @@ fn write_labels(out: &mut String, labels: Labels<'_>) {
             .chars()
             .all(|letter| letter.is_ascii_alphanumeric() || "_:".contains(letter));
     let mut others = String::new();
-    pairs(&mut others, labels.iter().filter(|(name, _)| *name != NAME));
+    write_pairs(&mut others, labels.iter().filter(|(name, _)| *name != NAME));
     let _ = match (is_plain, others.is_empty()) {
         (true, true) => write!(out, "{name}"),
         (true, false) => write!(out, "{name}{{{others}}}"),
-        (false, true) => write!(out, "{{\"{}\"}}", escape(name)),
-        (false, false) => write!(out, "{{\"{}\",{others}}}", escape(name)),
+        (false, true) => write!(out, "{{\"{}\"}}", escape_text(name)),
+        (false, false) => write!(out, "{{\"{}\",{others}}}", escape_text(name)),
     };
 }
 
-fn pairs<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>) {
+fn write_pairs<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>) {
     for (index, (name, value)) in labels.enumerate() {
         let comma = if index > 0 { "," } else { "" };
         let is_plain = !name.starts_with(|first: char| first.is_ascii_digit())
@@ -222,14 +230,19 @@ fn pairs<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>)
                 .chars()
                 .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
         let _ = if is_plain {
-            write!(out, "{comma}{name}=\"{}\"", escape(value))
+            write!(out, "{comma}{name}=\"{}\"", escape_text(value))
         } else {
-            write!(out, "{comma}\"{}\"=\"{}\"", escape(name), escape(value))
+            write!(
+                out,
+                "{comma}\"{}\"=\"{}\"",
+                escape_text(name),
+                escape_text(value)
+            )
         };
     }
 }
 
-fn escape(text: &str) -> String {
+fn escape_text(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")
         .replace('\n', "\\n")
@@ -250,6 +263,7 @@ mod tests {
             set.encode(&mut encoded).unwrap();
             encoded
         };
+
         writer.sample(&encode(&[(NAME, "up")]), 1.0, 1500, None);
         writer
             .begin(&encode(&[(NAME, "a.b"), ("c d", "e\"\\\n")]))
@@ -257,16 +271,18 @@ mod tests {
             .exemplar(&encode(&[("trace_id", "x")]), 0.5, 1000)
             .finish();
         let (body, _) = writer.take();
-        let text = render(&body, OutputFormat::Text);
+
+        let text = render_samples(&body, OutputFormat::Text);
         assert_eq!(
             text,
             "up 1 1500\n{\"a.b\",\"c d\"=\"e\\\"\\\\\\n\"} +Inf 2000\n"
         );
-        let open = render(&body, OutputFormat::OpenMetrics);
+        let open = render_samples(&body, OutputFormat::OpenMetrics);
         assert!(
             open.contains("up 1 1.5\n") && open.contains(" # {trace_id=\"x\"} 0.5 1\n"),
             "{open}"
         );
+
         for (text, format) in [
             (text, exposition::Format::Text),
             (open, exposition::Format::OpenMetrics),

@@ -119,7 +119,7 @@ impl Processor for SeriesEnricher {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let series = batch.payload.prometheus()?;
-        let edited = edit(series.body(), |labels| enriched(&self.matcher, labels));
+        let edited = edit(series.body(), |labels| enrich_labels(&self.matcher, labels));
         if let Some((body, written)) = edited {
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         }
@@ -128,7 +128,7 @@ impl Processor for SeriesEnricher {
 }
 
 /// Adds the labels of the matching target to a series.
-fn enriched(matcher: &TargetMatcher, labels: Labels<'_>) -> Edit {
+fn enrich_labels(matcher: &TargetMatcher, labels: Labels<'_>) -> Edit {
     let mut copied = matcher.labels(|name| Some(labels.get(name))).peekable();
     if copied.peek().is_none() {
         return Edit::Keep;
@@ -150,7 +150,7 @@ fn enriched(matcher: &TargetMatcher, labels: Labels<'_>) -> Edit {
 mod tests {
     use super::*;
 
-    fn arguments(text: &str) -> Result<Arguments, String> {
+    fn decode_arguments(text: &str) -> Result<Arguments, String> {
         let text = format!(
             r#"forward_to = []
             targets = [
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn copies_labels_from_matching_target() {
         let enriched = |text: &str| {
-            let matcher = arguments(text).unwrap().matcher();
+            let matcher = decode_arguments(text).unwrap().matcher();
             let mut set = LabelSet::new();
             for (name, value) in [
                 ("__name__", "up"),
@@ -178,7 +178,7 @@ mod tests {
             }
             let mut encoded = Vec::new();
             set.encode(&mut encoded).unwrap();
-            let edit = enriched(&matcher, Labels::new(&encoded));
+            let edit = enrich_labels(&matcher, Labels::new(&encoded));
             let encoded = match edit {
                 Edit::Relabel(labels) => labels.to_vec(),
                 _ => encoded,
@@ -189,16 +189,19 @@ mod tests {
                 .collect();
             labels.join(" ")
         };
+
         let both = r#"target_to_metric_match = { namespace = "ns", pod = "pod" }"#;
         assert_eq!(
             enriched(both),
             "__name__=up namespace=shop node=a ns=shop pod=web-1"
         );
+
         let some = format!("{both}\nlabels_to_copy = [\"node\"]");
         assert_eq!(
             enriched(&some),
             "__name__=up node=a ns=shop pod=web-1 zone=z"
         );
+
         // The last of two matching targets wins.
         let old = r#"target_match_label = "pod"
             labels_to_copy = ["node"]"#;
@@ -206,19 +209,20 @@ mod tests {
             enriched(old),
             "__name__=up node=none ns=shop pod=web-1 zone=z"
         );
-        let nobody = r#"target_match_label = "pod"
+
+        let unmatched = r#"target_match_label = "pod"
             metrics_match_label = "ns""#;
-        assert_eq!(enriched(nobody), "__name__=up ns=shop pod=web-1 zone=z");
+        assert_eq!(enriched(unmatched), "__name__=up ns=shop pod=web-1 zone=z");
     }
 
     #[test]
     fn match_labels_are_required() {
         assert!(
-            arguments("")
+            decode_arguments("")
                 .unwrap_err()
                 .contains("at least one match mechanism")
         );
-        let error = arguments(r#"metrics_match_label = "a""#).unwrap_err();
+        let error = decode_arguments(r#"metrics_match_label = "a""#).unwrap_err();
         assert!(error.contains("target_match_label must be set"), "{error}");
     }
 }

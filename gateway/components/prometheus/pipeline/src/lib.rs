@@ -20,5 +20,5 @@ const AHEAD_MILLISECONDS: i64 = 10 * 60 * 1000;
 
 /// Formats series for live debugging.
 pub fn describe(series: &PrometheusPayload) -> String {
-    echo::describe(series.body())
+    echo::describe_request(series.body())
 }

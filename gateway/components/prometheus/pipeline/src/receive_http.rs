@@ -146,16 +146,18 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
+        let http = &self.arguments.http;
+        let tenant = self.arguments.tenant.as_ref();
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
-            let (intake, outputs) = (Intake::new(&self.ctx), Arc::new(outputs.clone()));
+            let intake = Intake::new(&self.ctx);
+            let outputs = Arc::new(outputs.clone());
             ShardRouter::new(SeriesShards, &self.ctx, intake, outputs, [Signal::Metrics])
         });
         let _registration = router.as_ref().map(ShardRouter::register);
-        let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
-        let service = RemoteWriteService::new(&self.arguments, entrance, router, &self.ctx);
+        let push_ingest = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
+        let service = RemoteWriteService::new(&self.arguments, push_ingest, router, &self.ctx);
         http.serve(&self.ctx, service, stop).await
     }
 }

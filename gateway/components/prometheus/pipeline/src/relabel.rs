@@ -138,9 +138,9 @@ impl Processor for SeriesRelabeler {
         _: &ComponentContext,
         effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let kept = self.edit(batch.payload.prometheus()?);
-        effects.add(&self.counters.forwarded, kept.items());
-        batch.payload = Payload::Prometheus(kept);
+        let relabeled = self.edit(batch.payload.prometheus()?);
+        effects.add(&self.counters.forwarded, relabeled.items());
+        batch.payload = Payload::Prometheus(relabeled);
         Ok(())
     }
 }
@@ -166,6 +166,7 @@ struct RelabelCounters {
 impl RelabelCounters {
     fn new(ctx: &ComponentContext) -> Self {
         let counter = |name, help| component_metrics::counter(ctx, name, help);
+
         Self {
             hits: counter(
                 "prometheus_relabel_cache_hits",
@@ -216,7 +217,7 @@ impl SeriesRelabeler {
                 }
                 None => {
                     counters.misses.inc();
-                    let edit = apply(&self.rules, labels, &mut state.set, &mut state.scratch);
+                    let edit = apply_rules(&self.rules, labels, &mut state.set, &mut state.scratch);
                     state.cache.insert(encoded, edit.clone());
                     edit
                 }
@@ -226,6 +227,7 @@ impl SeriesRelabeler {
             }
             edit
         });
+
         counters
             .size
             .set(i64::try_from(state.cache.len()).unwrap_or(i64::MAX));
@@ -237,7 +239,7 @@ impl SeriesRelabeler {
 }
 
 /// Applies the rules to one label set. A series without labels is dropped.
-fn apply(
+fn apply_rules(
     rules: &RelabelRules,
     labels: Labels<'_>,
     set: &mut LabelSet,
@@ -330,7 +332,7 @@ impl RelabelCache {
 mod tests {
     use super::*;
 
-    fn label(number: usize) -> Vec<u8> {
+    fn numbered_label(number: usize) -> Vec<u8> {
         number.to_string().into_bytes()
     }
 
@@ -339,23 +341,26 @@ mod tests {
         let mut cache = RelabelCache::new(EvictionPolicy::Results(100));
         cache.insert(b"kept", Edit::Drop);
         for number in 0..1000 {
-            cache.insert(&label(number), Edit::Keep);
+            cache.insert(&numbered_label(number), Edit::Keep);
             assert_eq!(cache.get(b"kept"), Some(Edit::Drop), "{number}");
             assert!(cache.len() <= 200);
         }
-        assert_eq!(cache.get(&label(0)), None);
-        assert_eq!(cache.get(&label(999)), Some(Edit::Keep));
+        assert_eq!(cache.get(&numbered_label(0)), None);
+        assert_eq!(cache.get(&numbered_label(999)), Some(Edit::Keep));
     }
 
     #[test]
     fn working_set_within_limit_always_hits() {
         let mut cache = RelabelCache::new(EvictionPolicy::Results(100));
         for number in 0..100 {
-            cache.insert(&label(number), Edit::Keep);
+            cache.insert(&numbered_label(number), Edit::Keep);
         }
         for round in 0..3 {
             for number in 0..100 {
-                assert!(cache.get(&label(number)).is_some(), "{number} in {round}");
+                assert!(
+                    cache.get(&numbered_label(number)).is_some(),
+                    "{number} in {round}"
+                );
             }
         }
     }

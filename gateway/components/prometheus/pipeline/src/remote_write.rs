@@ -41,7 +41,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use futures::future::try_join_all;
-use metrics::{EndpointMetrics, InputMetrics, raise};
+use metrics::{EndpointMetrics, InputMetrics, raise_timestamp};
 use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder, index_active};
 use protos::prometheus::Version;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +70,7 @@ struct EndpointGroup {
 /// An endpoint with its queue.
 struct EndpointQueue {
     sender: QueueSender,
-    meters: EndpointMetrics,
+    metrics: EndpointMetrics,
     /// Lists its relabelling rules, for the records that it queues.
     applied_rules: RequestMetadata,
 }
@@ -82,13 +82,14 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut routes: Vec<EndpointGroup> = Vec::new();
         let keys = arguments.keys();
-        let known = keys.iter().zip(&arguments.endpoints);
-        let known = known.map(|(key, endpoint)| delivery::EndpointIdentity {
+        let identities = keys.iter().zip(&arguments.endpoints);
+        let identities = identities.map(|(key, endpoint)| delivery::EndpointIdentity {
             key: key.clone(),
             is_named: !endpoint.name.is_empty(),
             target: endpoint.target(),
         });
-        let queues = EndpointSet::new(ctx.id(), known.collect())?;
+        let queues = EndpointSet::new(ctx.id(), identities.collect())?;
+
         let pauses = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let options = EncodingOptions::new(&arguments, endpoint)?;
@@ -106,6 +107,7 @@ impl graph::Component for Component {
                 }),
             }
         }
+
         Ok(Self {
             input: InputMetrics::new(&ctx),
             arguments,
@@ -153,12 +155,11 @@ impl EndpointQueue {
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
         let sizes = endpoint.queue_config.sizes();
-        let (name, url) = (
-            engine::delivery::EndpointIdentity::shown(key),
-            endpoint.address(),
-        );
-        let meters =
+        let name = engine::delivery::EndpointIdentity::shown(key);
+        let url = endpoint.address();
+        let metrics =
             EndpointMetrics::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
+
         let wal = arguments.wal.as_ref();
         let settings = DeliverySettings {
             queue: Some(delivery::QueueSettings {
@@ -174,9 +175,10 @@ impl EndpointQueue {
             },
             context_keys: vec![APPLIED_RULES.to_owned(), HA_REPLICA.to_owned()],
         };
+
         let rules = BacklogRules::new(&endpoint.write_relabel_configs)?;
         let applied_rules = rules.applied();
-        let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, meters.clone())?);
+        let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, metrics.clone())?);
         admit(ctx, &*backend)?;
         Ok(Self {
             sender: QueueSender::for_family(
@@ -186,7 +188,7 @@ impl EndpointQueue {
                 settings,
                 backend,
             ),
-            meters,
+            metrics,
             applied_rules,
         })
     }
@@ -213,16 +215,16 @@ impl Consumer for Component {
 impl Component {
     async fn stage_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let received = batch.payload.prometheus()?.clone();
-        let (latest, made) = self.make(&received).await?;
+        let (latest, prepared) = self.prepare(&received).await?;
         let mut staged = if self.routes.is_empty() {
             self.ctx.input().handle_dead_end(&batch, "endpoint")?
         } else {
             StagedWrites::nothing()
         };
-        for (route, made) in self.routes.iter().zip(&made) {
+        for (route, prepared) in self.routes.iter().zip(&prepared) {
             let mut writes = StagedWrites::nothing();
             for endpoint in &route.endpoints {
-                for (replica, piece) in &made.pieces {
+                for (replica, piece) in &prepared.pieces {
                     let mut batch = Batch {
                         payload: Payload::Prometheus(piece.clone()),
                         ..batch.clone()
@@ -232,23 +234,23 @@ impl Component {
                 }
             }
 
-            let kept: u64 = made.pieces.iter().map(|(_, piece)| piece.items()).sum();
-            if kept < batch.items() {
+            let queued_items: u64 = prepared.pieces.iter().map(|(_, piece)| piece.items()).sum();
+            if queued_items < batch.items() {
                 writes.mark_as_subset();
             }
             staged.merge(writes);
         }
         // Counted after staging, so that a refused batch is not counted twice.
-        for (route, made) in self.routes.iter().zip(made) {
+        for (route, prepared) in self.routes.iter().zip(prepared) {
             for endpoint in &route.endpoints {
-                raise(&endpoint.meters.highest, latest);
-                endpoint.meters.count_dropped(made.left_out);
+                raise_timestamp(&endpoint.metrics.highest, latest);
+                endpoint.metrics.count_dropped(prepared.left_out);
                 staged.effects.dropped(
                     &endpoint.sender.name(),
                     batch.signal(),
                     &batch.context.tenant,
                     "native_histograms_disabled",
-                    made.left_out.histograms,
+                    prepared.left_out.histograms,
                 );
             }
         }
@@ -258,7 +260,7 @@ impl Component {
 
     /// Returns the newest timestamp of a batch in Unix milliseconds, and the requests for each
     /// route.
-    async fn make(
+    async fn prepare(
         &self,
         received: &PrometheusPayload,
     ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
@@ -275,11 +277,11 @@ impl Component {
             if outgoing.is_empty() {
                 return (index_active(&received, &active).latest, Vec::new());
             }
-            let made = outgoing
+            let prepared = outgoing
                 .iter()
-                .map(|outgoing| outgoing.make(&received, &active));
-            let made: Vec<_> = made.collect();
-            (made[0].latest, made)
+                .map(|outgoing| outgoing.prepare(&received, &active));
+            let prepared: Vec<_> = prepared.collect();
+            (prepared[0].latest, prepared)
         };
         offload(cost, work).await.map_err(not_ready)
     }
@@ -308,7 +310,7 @@ impl Component {
                 let own = queues.iter().filter(|queue| {
                     QueueKey::parse(&queue.name).is_some_and(|(owner, _)| *owner == *name)
                 });
-                endpoint.meters.observe(own);
+                endpoint.metrics.observe(own);
             }
         }
     }

@@ -55,7 +55,7 @@ use crate::MetricsReceiver;
 pub use job::{JobContext, ReloadState};
 use limits::{NameValidation, ScrapeLimits};
 pub use protocol::ScrapeProtocol;
-pub use target::one as resolve_one;
+pub use target::resolve_one;
 
 /// Arguments of `prometheus.scrape`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -351,7 +351,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (targets, faults) = target::resolve(&arguments, ctx.id());
+        let (targets, faults) = target::resolve_targets(&arguments, ctx.id());
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
@@ -378,24 +378,27 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let kept: Arc<ReloadState> = self.ctx.reload_state();
+        let state: Arc<ReloadState> = self.ctx.reload_state();
         let failures = self.failure_log().await;
         let client = self.client.clone();
         let rules = rule::compile(&self.arguments.metric_relabel_configs)?;
-        let job = JobContext::new(&self.arguments, client, rules, &self.ctx, &kept);
+        let job = JobContext::new(&self.arguments, client, rules, &self.ctx, &state);
         let mut job = job.with_failures(failures);
         schedule::report(&self.ctx, &self.faults);
-        let (targets, limit) = (self.statuses.targets().len(), self.arguments.target_limit);
+        let targets = self.statuses.targets().len();
+        let limit = self.arguments.target_limit;
         if limit > 0 && targets as u64 > limit {
             job = job.with_too_many();
             self.ctx.report(Health::unhealthy(format!(
                 "{targets} targets exceed target_limit {limit}, so none is scraped"
             )));
         }
-        let (job, clustering) = (Arc::new(job), self.arguments.clustering.as_ref());
-        let (statuses, pool) = (self.statuses.clone(), kept.pool.clone());
-        let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
+        let job = Arc::new(job);
+        let clustering = self.arguments.clustering.as_ref();
+        let statuses = self.statuses.clone();
+        let pool = state.pool.clone();
+        let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
+            let handoff_inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
             self.ctx
                 .services()
                 .cluster()
@@ -409,7 +412,8 @@ impl graph::Component for Component {
 impl Component {
     /// Opens `scrape_failure_log_file`. If that fails, scraping continues without it.
     async fn failure_log(&self) -> Option<FailureLog> {
-        let (path, id) = (&self.arguments.scrape_failure_log_file, self.ctx.id());
+        let path = &self.arguments.scrape_failure_log_file;
+        let id = self.ctx.id();
         if path.is_empty() {
             return None;
         }

@@ -31,56 +31,56 @@ pub(super) struct EncodedProfile {
 }
 
 /// Builds a profile for each sampled target. `period` is the sampling period.
-pub(super) fn make(
-    taken: &ProfileSnapshot,
+pub(super) fn encode_by_target(
+    snapshot: &ProfileSnapshot,
     targets: &TargetIndex,
-    look: RenderOptions,
+    options: RenderOptions,
     mut times: Times,
     period: Duration,
 ) -> Vec<EncodedProfile> {
     times.period = period.as_nanos() as u64;
-    let mut makings: HashMap<usize, PendingProfile<'_>> = HashMap::new();
-    for profile in &taken.profiles {
+    let mut pending: HashMap<usize, PendingProfile<'_>> = HashMap::new();
+    for profile in &snapshot.profiles {
         // The target may have been removed since the sample was taken.
         let Some(target) = targets.find(profile.pid, profile.container.as_deref()) else {
             continue;
         };
-        let making = makings.entry(target);
-        let making = making.or_insert_with(|| PendingProfile::new(&taken.frames, look));
+        let builder = pending.entry(target);
+        let builder = builder.or_insert_with(|| PendingProfile::new(&snapshot.frames, options));
         for stack in &profile.stacks {
-            making.add(profile.pid, stack, times.period);
+            builder.add(profile.pid, stack, times.period);
         }
     }
-    let makings = makings.into_iter();
-    let made = makings.map(|(target, making)| EncodedProfile {
+    let pending = pending.into_iter();
+    let encoded = pending.map(|(target, builder)| EncodedProfile {
         target,
-        samples: making.samples,
-        profile: making.maker.finish(times),
+        samples: builder.samples,
+        profile: builder.maker.finish(times),
     });
-    made.collect()
+    encoded.collect()
 }
 
 /// Builds one profile from all samples.
-pub(super) fn whole(
-    taken: &ProfileSnapshot,
-    look: RenderOptions,
+pub(super) fn encode_all(
+    snapshot: &ProfileSnapshot,
+    options: RenderOptions,
     mut times: Times,
     period: Duration,
 ) -> Vec<u8> {
     times.period = period.as_nanos() as u64;
-    let mut making = PendingProfile::new(&taken.frames, look);
-    for profile in &taken.profiles {
+    let mut builder = PendingProfile::new(&snapshot.frames, options);
+    for profile in &snapshot.profiles {
         for stack in &profile.stacks {
-            making.add(profile.pid, stack, times.period);
+            builder.add(profile.pid, stack, times.period);
         }
     }
-    making.maker.finish(times)
+    builder.maker.finish(times)
 }
 
 /// Builds the profile of one target.
 struct PendingProfile<'t> {
     frames: &'t [StackFrame],
-    look: RenderOptions,
+    options: RenderOptions,
     maker: ProfileBuilder,
     samples: u64,
     /// IDs of the entries already added to the profile.
@@ -90,10 +90,10 @@ struct PendingProfile<'t> {
 }
 
 impl<'t> PendingProfile<'t> {
-    fn new(frames: &'t [StackFrame], look: RenderOptions) -> Self {
+    fn new(frames: &'t [StackFrame], options: RenderOptions) -> Self {
         Self {
             frames,
-            look,
+            options,
             maker: ProfileBuilder::new("cpu", "nanoseconds"),
             samples: 0,
             locations: HashMap::new(),
@@ -106,20 +106,20 @@ impl<'t> PendingProfile<'t> {
         let mut locations = Vec::with_capacity(stack.frames.len() + 1);
         for number in stack.frames.iter() {
             let is_kernel = matches!(self.frames[*number as usize].origin, FrameOrigin::Kernel);
-            if self.look.with_kernel || !is_kernel {
+            if self.options.with_kernel || !is_kernel {
                 locations.push(self.location(*number));
             }
         }
         let thread = stack.thread.as_deref().unwrap_or_default();
-        if self.look.threads_are_frames && !thread.is_empty() {
+        if self.options.threads_are_frames && !thread.is_empty() {
             locations.push(self.thread(thread));
         }
         let pid = pid.to_string();
         let mut labels = Vec::new();
-        if self.look.threads_are_labels && !thread.is_empty() {
+        if self.options.threads_are_labels && !thread.is_empty() {
             labels.push(("comm", thread));
         }
-        if self.look.with_pids {
+        if self.options.with_pids {
             labels.push(("pid", &*pid));
         }
         self.samples += stack.samples;
@@ -134,7 +134,7 @@ impl<'t> PendingProfile<'t> {
         let frames = self.frames;
         let frame = &frames[number as usize];
         let mapping = self.mapping(&frame.origin);
-        let name = name(frame, self.look);
+        let name = frame_name(frame, self.options);
         let function = name.map(|name| self.maker.function(&name));
         let location = self.maker.location(mapping, frame.address, function);
         self.locations.insert(number, location);
@@ -142,7 +142,7 @@ impl<'t> PendingProfile<'t> {
     }
 
     fn mapping(&mut self, origin: &'t FrameOrigin) -> u64 {
-        let is_named = self.look.with_names;
+        let is_named = self.options.with_names;
         let (key, mapping) = match origin {
             FrameOrigin::Binary(binary) => {
                 let mapping = Mapping {
@@ -170,6 +170,7 @@ impl<'t> PendingProfile<'t> {
             }
             FrameOrigin::Unknown => return 0,
         };
+
         if let Some(number) = self.binaries.get(key) {
             return *number;
         }
@@ -190,7 +191,7 @@ impl<'t> PendingProfile<'t> {
 }
 
 /// Returns a frame's name, falling back to the name of its binary.
-fn name(frame: &StackFrame, look: RenderOptions) -> Option<Cow<'_, str>> {
+fn frame_name(frame: &StackFrame, options: RenderOptions) -> Option<Cow<'_, str>> {
     let binary = match &frame.origin {
         FrameOrigin::Binary(binary) => binary,
         FrameOrigin::Kernel => {
@@ -202,14 +203,14 @@ fn name(frame: &StackFrame, look: RenderOptions) -> Option<Cow<'_, str>> {
             return Some(name.unwrap_or("[unknown]").into());
         }
     };
-    if !look.with_names {
+    if !options.with_names {
         return None;
     }
     if let Some(name) = &frame.function {
-        return Some(look.demangle.name(name).into());
+        return Some(options.demangle.name(name).into());
     }
     let path = &binary.path;
-    if look.with_addresses {
+    if options.with_addresses {
         return Some(format!("$ {path} + {:#x}", frame.address).into());
     }
     let name = path.rsplit('/').next().unwrap_or_default();
@@ -238,7 +239,7 @@ mod tests {
     };
 
     /// Samples of two processes in one container, and of a process in another.
-    fn taken() -> ProfileSnapshot {
+    fn sample_snapshot() -> ProfileSnapshot {
         let binary = Arc::new(BinaryImage {
             path: "/usr/lib/libx.so".into(),
             build_id: "ab".into(),
@@ -261,6 +262,7 @@ mod tests {
             container: Some(container.into()),
             stacks,
         };
+
         ProfileSnapshot {
             frames: vec![
                 frame(Some("schedule"), FrameOrigin::Kernel),
@@ -279,19 +281,29 @@ mod tests {
     }
 
     /// Returns the string table and the sample count of the resulting profile.
-    fn string_table(look: RenderOptions) -> (Vec<String>, u64) {
+    fn string_table(options: RenderOptions) -> (Vec<String>, u64) {
         let targets = TargetIndex::new(&[Target::new([("__container_id__", "one")])], false);
         let period = Duration::from_millis(10);
-        let made = make(&taken(), &targets, look, Times::default(), period);
-        assert_eq!(made.len(), 1, "of the other container there is no target");
-        protos::pprof::check(&made[0].profile).unwrap();
-        let strings = Fields::new(&made[0].profile).filter_map(|field| match field.value {
+        let encoded = encode_by_target(
+            &sample_snapshot(),
+            &targets,
+            options,
+            Times::default(),
+            period,
+        );
+        assert_eq!(
+            encoded.len(),
+            1,
+            "of the other container there is no target"
+        );
+        protos::pprof::check(&encoded[0].profile).unwrap();
+        let strings = Fields::new(&encoded[0].profile).filter_map(|field| match field.value {
             Value::Bytes(text) if field.number == 6 => {
                 Some(String::from_utf8(text.to_vec()).unwrap())
             }
             _ => None,
         });
-        (strings.collect(), made[0].samples)
+        (strings.collect(), encoded[0].samples)
     }
 
     #[test]
@@ -309,7 +321,7 @@ mod tests {
 
     #[test]
     fn applies_rendering_options() {
-        let look = RenderOptions {
+        let options = RenderOptions {
             demangle: DemangleMode::None,
             with_addresses: true,
             with_kernel: false,
@@ -317,7 +329,7 @@ mod tests {
             threads_are_frames: true,
             ..LOOK
         };
-        let (named, _) = string_table(look);
+        let (named, _) = string_table(options);
         for name in [
             "_ZN1a1bEv",
             "$ /usr/lib/libx.so + 0x1234",
@@ -332,6 +344,7 @@ mod tests {
                 .iter()
                 .any(|text| text == "schedule" || text == "comm")
         );
+
         let (unnamed, _) = string_table(RenderOptions {
             with_names: false,
             ..LOOK

@@ -8,7 +8,7 @@ use protos::pprof::Times;
 use support::clock;
 use tokio::time::Instant;
 
-use super::profiles::{RenderOptions, whole};
+use super::profiles::{RenderOptions, encode_all};
 
 /// Samples per second on each busy thread, as in Go's profiler.
 const RATE: u32 = 100;
@@ -33,7 +33,8 @@ pub fn profile(
     duration: Duration,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Vec<u8>, ComponentError> {
-    let (begun, taken_at) = (Instant::now(), clock::nanoseconds());
+    let begun = Instant::now();
+    let taken_at = clock::nanoseconds();
     let mut profiler = Profiler::start_own(RATE).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => format!(
             "permission denied to profile this process: {error}. Set the sysctl kernel.perf_event_paranoid to 2 or less, or give \
@@ -41,7 +42,8 @@ pub fn profile(
         ),
         _ => format!("failed to profile this process: {error}. The kernel must support perf events"),
     })?;
-    let (pause, own) = (profiler.pause(), process::id());
+    let pause = profiler.pause();
+    let own = process::id();
     while begun.elapsed() < duration && is_wanted() {
         sleep(pause.min(duration.saturating_sub(begun.elapsed())));
         profiler.read(|pid, _| pid == own);
@@ -52,5 +54,5 @@ pub fn profile(
         period: 0,
     };
     let period = Duration::from_secs(1) / RATE;
-    Ok(whole(&profiler.take(), LOOK, times, period))
+    Ok(encode_all(&profiler.take(), LOOK, times, period))
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use engine::{batch::Labels, discovery::Target};
-use support::scrape::target::given;
+use support::scrape::target::non_empty_label;
 
 use crate::{
     labels::{NAME, SERVICE_NAME},
@@ -47,23 +47,24 @@ impl TargetIndex {
         let mut targets = Self::default();
         for target in discovered {
             let number = targets.labels.len();
-            let process: Option<u32> = given(target, PROCESS).and_then(|pid| pid.parse().ok());
-            let whom = if let Some(pid) = process.filter(|pid| *pid != 0) {
+            let process: Option<u32> =
+                non_empty_label(target, PROCESS).and_then(|pid| pid.parse().ok());
+            let identity = if let Some(pid) = process.filter(|pid| *pid != 0) {
                 targets.processes.insert(pid, number);
                 (PROCESS, pid.to_string())
-            } else if let Some(id) = container(target) {
+            } else if let Some(id) = container_id_of(target) {
                 targets.containers.insert(id.to_owned(), number);
                 (CONTAINER, id.to_owned())
             } else {
                 targets.useless += 1;
                 continue;
             };
-            targets.labels.push(labels(target, Some(whom)));
+            targets.labels.push(profile_labels(target, Some(identity)));
         }
         if with_others {
             targets.others = Some(targets.labels.len());
             let others = Target::new([(SERVICE_NAME, OTHERS)]);
-            targets.labels.push(labels(&others, None));
+            targets.labels.push(profile_labels(&others, None));
         }
         targets
     }
@@ -83,30 +84,31 @@ impl TargetIndex {
 }
 
 /// Returns a target's container ID.
-fn container(target: &Target) -> Option<&str> {
-    if let Some(id) = given(target, CONTAINER) {
+fn container_id_of(target: &Target) -> Option<&str> {
+    if let Some(id) = non_empty_label(target, CONTAINER) {
         return Some(id);
     }
-    if let Some(id) = given(target, "__meta_kubernetes_pod_container_id") {
+    if let Some(id) = non_empty_label(target, "__meta_kubernetes_pod_container_id") {
         return ENGINES.iter().find_map(|engine| id.strip_prefix(engine));
     }
     let ids = [
         "__meta_docker_container_id",
         "__meta_dockerswarm_task_container_id",
     ];
-    ids.into_iter().find_map(|name| given(target, name))
+    ids.into_iter()
+        .find_map(|name| non_empty_label(target, name))
 }
 
-fn labels(target: &Target, whom: Option<(&str, String)>) -> Labels {
+fn profile_labels(target: &Target, identity: Option<(&str, String)>) -> Labels {
     let mut labels: Labels = SCOPE.into_iter().collect();
     for (name, value) in target.iter().filter(|(name, _)| !name.starts_with("__")) {
         labels.set(name, value);
     }
-    if given(target, SERVICE_NAME).is_none() {
-        labels.set(SERVICE_NAME, service::name(target, "ebpf/"));
+    if non_empty_label(target, SERVICE_NAME).is_none() {
+        labels.set(SERVICE_NAME, service::infer_name(target, "ebpf/"));
     }
     labels.set(NAME, KIND);
-    if let Some((name, value)) = whom {
+    if let Some((name, value)) = identity {
         labels.set(name, value);
     }
     labels
@@ -119,7 +121,7 @@ mod tests {
     const ID: &str = "9a7c72f122922fe3445ba85ce72c507c8976c0f3d919403fda7c22dfe516f66f";
     const OTHER: &str = "57ac76ffc93d7e7735ca186bc67115656967fc8aecbe1f65526c4c48b033e6a5";
 
-    fn targets(with_others: bool) -> TargetIndex {
+    fn sample_targets(with_others: bool) -> TargetIndex {
         let pod = format!("containerd://{ID}");
         let pod = [
             ("__meta_kubernetes_pod_container_id", &*pod),
@@ -136,18 +138,24 @@ mod tests {
         TargetIndex::new(&list, with_others)
     }
 
-    fn of(targets: &TargetIndex, pid: u32, container: Option<&str>) -> Option<String> {
+    fn service_of(targets: &TargetIndex, pid: u32, container: Option<&str>) -> Option<String> {
         let number = targets.find(pid, container)?;
         Some(targets.labels()[number].get(SERVICE_NAME)?.to_owned())
     }
 
     #[test]
     fn matches_processes_by_pid_and_container() {
-        let targets = targets(false);
-        assert_eq!(of(&targets, 8, Some(ID)).as_deref(), Some("ebpf/ns/app"));
-        assert_eq!(of(&targets, 7, Some(ID)).as_deref(), Some("own"));
-        assert_eq!(of(&targets, 9, Some(OTHER)).as_deref(), Some("unspecified"));
-        assert_eq!(of(&targets, 9, None), None);
+        let targets = sample_targets(false);
+        assert_eq!(
+            service_of(&targets, 8, Some(ID)).as_deref(),
+            Some("ebpf/ns/app")
+        );
+        assert_eq!(service_of(&targets, 7, Some(ID)).as_deref(), Some("own"));
+        assert_eq!(
+            service_of(&targets, 9, Some(OTHER)).as_deref(),
+            Some("unspecified")
+        );
+        assert_eq!(service_of(&targets, 9, None), None);
         assert_eq!(targets.useless, 1);
         let shown = targets.labels()[0].to_string();
         assert!(
@@ -165,8 +173,11 @@ mod tests {
 
     #[test]
     fn catch_all_target_matches_other_processes() {
-        let targets = targets(true);
-        assert_eq!(of(&targets, 9, None).as_deref(), Some("ebpf/unspecified"));
-        assert_eq!(of(&targets, 7, None).as_deref(), Some("own"));
+        let targets = sample_targets(true);
+        assert_eq!(
+            service_of(&targets, 9, None).as_deref(),
+            Some("ebpf/unspecified")
+        );
+        assert_eq!(service_of(&targets, 7, None).as_deref(), Some("own"));
     }
 }

@@ -27,10 +27,11 @@ pub(super) fn is_there(pid: u32) -> bool {
 }
 
 /// Makes a library available to a process. Returns its path if it had to be copied.
-pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, ComponentError> {
+pub(super) fn copy_library(pid: u32, library: &Path) -> Result<Option<String>, ComponentError> {
     if has_our_root(pid)? {
         return Ok(None);
     }
+
     let failed = |error: std::io::Error| {
         format!("failed to copy the profiler library for process {pid}: {error}")
     };
@@ -38,15 +39,16 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, Component
     let digest = HEXLOWER.encode(&Sha256::digest(&content)[..8]);
     let name = format!("corten-asprof-{digest}.so");
     let path = format!("/tmp/{name}");
+
     let write = || -> Result<(), Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-        let folder = open(pid, "/tmp", flags, Mode::empty())?;
+        let directory = open_in_root(pid, "/tmp", flags, Mode::empty())?;
         let is_whole = |file: OwnedFd| {
-            let about = fstat(&file);
-            about.is_ok_and(|about| about.st_size as u64 == content.len() as u64)
+            let metadata = fstat(&file);
+            metadata.is_ok_and(|metadata| metadata.st_size as u64 == content.len() as u64)
         };
         let present = rustix::fs::openat(
-            &folder,
+            &directory,
             &name,
             OFlags::RDONLY | OFlags::NOFOLLOW,
             Mode::empty(),
@@ -54,15 +56,17 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, Component
         if present.is_ok_and(is_whole) {
             return Ok(());
         }
+
         // Write to a temporary file and rename it, so that a partial library is never loaded.
         let part = format!("{name}.{}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
-        let _ = unlinkat(&folder, &part, AtFlags::empty());
-        let file = rustix::fs::openat(&folder, &part, flags, Mode::from_raw_mode(0o755))?;
+        let _ = unlinkat(&directory, &part, AtFlags::empty());
+        let file = rustix::fs::openat(&directory, &part, flags, Mode::from_raw_mode(0o755))?;
         let written = File::from(file).write_all(&content);
         written.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-        renameat(&folder, &part, &folder, &name)
+        renameat(&directory, &part, &directory, &name)
     };
+
     write().map_err(|error| failed(error.into()))?;
     Ok(Some(path))
 }
@@ -70,21 +74,22 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, Component
 /// Reads a file that a process has written, and removes it.
 pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, ComponentError> {
     let failed = |error: std::io::Error| format!("cannot read the recording {path}: {error}");
-    let (folder, name) = path.rsplit_once('/').unwrap_or(("/", path));
+    let (directory, name) = path.rsplit_once('/').unwrap_or(("/", path));
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-    let folder = open(pid, folder, flags, Mode::empty()).map_err(|error| failed(error.into()))?;
+    let directory =
+        open_in_root(pid, directory, flags, Mode::empty()).map_err(|error| failed(error.into()))?;
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = rustix::fs::openat(&folder, name, flags, Mode::empty());
+    let file = rustix::fs::openat(&directory, name, flags, Mode::empty());
     let file = file.map_err(|error| failed(error.into()))?;
-    let about = fstat(&file).map_err(|error| failed(error.into()))?;
-    if FileType::from_raw_mode(about.st_mode) != FileType::RegularFile {
+    let metadata = fstat(&file).map_err(|error| failed(error.into()))?;
+    if FileType::from_raw_mode(metadata.st_mode) != FileType::RegularFile {
         return Err(format!("the recording {path} is not a regular file").into());
     }
     let mut recorded = Vec::new();
     let read = File::from(file)
         .take(RECORDING_BYTES_MAX + 1)
         .read_to_end(&mut recorded);
-    let _ = unlinkat(&folder, name, AtFlags::empty());
+    let _ = unlinkat(&directory, name, AtFlags::empty());
     read.map_err(failed)?;
     if recorded.len() as u64 > RECORDING_BYTES_MAX {
         Err(format!("the recording {path} is too large").into())
@@ -95,15 +100,15 @@ pub(super) fn take_recording(pid: u32, path: &str) -> Result<Vec<u8>, ComponentE
 
 /// Whether a process has the same root directory as Corten.
 fn has_our_root(pid: u32) -> Result<bool, ComponentError> {
-    let place = |path: &str| {
-        let about = fs::metadata(path).with_context(|| format!("failed to stat {path}"));
-        about.map(|about| (about.dev(), about.ino()))
+    let file_id = |path: &str| {
+        let metadata = fs::metadata(path).with_context(|| format!("failed to stat {path}"));
+        metadata.map(|metadata| (metadata.dev(), metadata.ino()))
     };
-    Ok(place(&format!("/proc/{pid}/root/"))? == place("/")?)
+    Ok(file_id(&format!("/proc/{pid}/root/"))? == file_id("/")?)
 }
 
 /// Opens a path inside the root of a process.
-fn open(pid: u32, path: &str, flags: OFlags, mode: Mode) -> Result<OwnedFd, Errno> {
+fn open_in_root(pid: u32, path: &str, flags: OFlags, mode: Mode) -> Result<OwnedFd, Errno> {
     let root = rustix::fs::openat(
         CWD,
         format!("/proc/{pid}/root"),
@@ -121,8 +126,8 @@ mod tests {
 
     #[test]
     fn recordings_must_be_regular_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
         let own = std::process::id();
         fs::write(at("good"), "FLR").unwrap();
         assert_eq!(take_recording(own, &at("good")).unwrap(), b"FLR");
@@ -143,8 +148,8 @@ mod tests {
     #[test]
     fn library_is_not_copied_for_same_root() {
         let own = std::process::id();
-        assert_eq!(lend(own, Path::new("/nonexistent")).unwrap(), None);
+        assert_eq!(copy_library(own, Path::new("/nonexistent")).unwrap(), None);
         assert!(is_there(own) && !is_there(u32::MAX));
-        assert!(lend(u32::MAX, Path::new("/nonexistent")).is_err());
+        assert!(copy_library(u32::MAX, Path::new("/nonexistent")).is_err());
     }
 }

@@ -38,8 +38,9 @@ impl AsyncProfiler {
         let program = match dist {
             "" => {
                 let path = env::var_os("PATH").unwrap_or_default();
-                let mut places = env::split_paths(&path).map(|folder| folder.join("asprof"));
-                let found = places.find(|place| place.is_file());
+                let mut candidates =
+                    env::split_paths(&path).map(|directory| directory.join("asprof"));
+                let found = candidates.find(|candidate| candidate.is_file());
                 found.ok_or(
                     "asprof is not in PATH: install async-profiler, or set dist to its directory (in a container, \
                      the one where it is mounted)",
@@ -50,8 +51,8 @@ impl AsyncProfiler {
         // Resolve symlinks to locate the library.
         let real = program.canonicalize();
         let real = real.with_context(|| format!("cannot use {}", program.display()))?;
-        let folder = real.parent().and_then(Path::parent).unwrap_or(&real);
-        let library = folder.join("lib/libasyncProfiler.so");
+        let directory = real.parent().and_then(Path::parent).unwrap_or(&real);
+        let library = directory.join("lib/libasyncProfiler.so");
         if library.is_file() {
             Ok(Self { program, library })
         } else {
@@ -71,10 +72,10 @@ impl AsyncProfiler {
         if output.status.success() {
             return Ok(());
         }
-        let said = [&output.stderr[..], &output.stdout].concat();
-        let said = String::from_utf8_lossy(&said);
-        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(format!("asprof failed with {}: {said}", output.status).into())
+        let message = [&output.stderr[..], &output.stdout].concat();
+        let message = String::from_utf8_lossy(&message);
+        let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
+        Err(format!("asprof failed with {}: {message}", output.status).into())
     }
 
     /// Starts a recording that stops automatically after `interval`.
@@ -85,16 +86,19 @@ impl AsyncProfiler {
         interval: Duration,
     ) -> Result<JfrRecording<'_>, ComponentError> {
         let library = self.library.clone();
-        let copied = tokio::task::spawn_blocking(move || files::lend(pid, &library)).await;
+        let copied = tokio::task::spawn_blocking(move || files::copy_library(pid, &library)).await;
         let copied = copied??;
+
         let file = format!("/tmp/asprof-{}-{pid}.jfr", std::process::id());
-        let (process, seconds) = (pid.to_string(), interval.as_secs().max(1).to_string());
+        let process = pid.to_string();
+        let seconds = interval.as_secs().max(1).to_string();
         let mut arguments = vec!["-f", &*file, "-o", "jfr"];
         arguments.extend(options.iter().map(String::as_str));
         if let Some(library) = &copied {
             arguments.extend(["--libpath", library]);
         }
         arguments.extend(["start", "--timeout", &seconds, &process]);
+
         let mut started = self.run(&arguments).await;
         // A killed profiler left its recording running.
         if let Err(why) = &started
@@ -104,6 +108,7 @@ impl AsyncProfiler {
             started = self.run(&arguments).await;
         }
         started?;
+
         Ok(JfrRecording {
             profiler: self,
             pid,
@@ -119,7 +124,8 @@ impl JfrRecording<'_> {
         let pid = self.pid.to_string();
         let stopped = self.profiler.run(&["stop", "-o", "jfr", &pid]).await;
         self.is_finished = true;
-        let (pid, file) = (self.pid, self.file.clone());
+        let pid = self.pid;
+        let file = self.file.clone();
         let taken = tokio::task::spawn_blocking(move || files::take_recording(pid, &file)).await;
         let taken = taken?;
         // Stopping fails if the recording just timed out, but the file is still valid.
@@ -165,35 +171,35 @@ esac
 exit 0
 "#;
 
-    fn stand_in(folder: &Path) -> AsyncProfiler {
-        fs::create_dir_all(folder.join("bin")).unwrap();
-        fs::create_dir_all(folder.join("lib")).unwrap();
-        fs::write(folder.join("lib/libasyncProfiler.so"), "").unwrap();
-        let program = folder.join("bin/asprof");
+    fn stand_in(directory: &Path) -> AsyncProfiler {
+        fs::create_dir_all(directory.join("bin")).unwrap();
+        fs::create_dir_all(directory.join("lib")).unwrap();
+        fs::write(directory.join("lib/libasyncProfiler.so"), "").unwrap();
+        let program = directory.join("bin/asprof");
         fs::write(&program, STAND_IN).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        AsyncProfiler::find(folder.to_str().unwrap()).unwrap()
+        AsyncProfiler::find(directory.to_str().unwrap()).unwrap()
     }
 
     #[tokio::test]
     async fn recording_is_read_and_removed() {
         let _guard = SCRIPT_LOCK.lock().await;
-        let folder = tempfile::tempdir().unwrap();
-        let profiler = stand_in(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let profiler = stand_in(directory.path());
         let own = std::process::id();
         // A leftover recording is stopped first.
-        fs::write(folder.path().join("bin/busy"), "").unwrap();
+        fs::write(directory.path().join("bin/busy"), "").unwrap();
         let options = ["-e".to_owned(), "cpu".to_owned()];
         let interval = Duration::from_secs(5);
         let recording = profiler.start(own, &options, interval).await.unwrap();
         let file = recording.file.clone();
         assert_eq!(recording.finish().await.unwrap(), b"FLR\n");
         assert!(!Path::new(&file).exists());
-        let told = fs::read_to_string(folder.path().join("bin/told")).unwrap();
+        let invocations = fs::read_to_string(directory.path().join("bin/told")).unwrap();
         let start = format!("-f {file} -o jfr -e cpu start --timeout 5 {own}");
         let stop = format!("stop -o jfr {own}");
         assert_eq!(
-            told.lines().collect::<Vec<_>>(),
+            invocations.lines().collect::<Vec<_>>(),
             [&start, &stop, &start, &stop]
         );
     }
@@ -201,14 +207,14 @@ exit 0
     #[tokio::test]
     async fn reports_missing_profiler_and_failures() {
         let _guard = SCRIPT_LOCK.lock().await;
-        let folder = tempfile::tempdir().unwrap();
-        let missing = AsyncProfiler::find(folder.path().to_str().unwrap())
+        let directory = tempfile::tempdir().unwrap();
+        let missing = AsyncProfiler::find(directory.path().to_str().unwrap())
             .unwrap_err()
             .to_string();
         assert!(missing.contains("bin/asprof"), "{missing}");
-        let profiler = stand_in(folder.path());
+        let profiler = stand_in(directory.path());
         fs::write(
-            folder.path().join("bin/asprof"),
+            directory.path().join("bin/asprof"),
             "#!/bin/sh\necho no JVM\nexit 3\n",
         )
         .unwrap();

@@ -51,15 +51,15 @@ impl PushProtocol {
     ///
     /// # Errors
     /// Returns the error response if the path, method or content type is unsupported.
-    pub(super) fn of(head: &Parts) -> Result<Self, Box<HttpResponse>> {
-        let no = |status, text: String| Err(Box::new(plain(status, text + "\n")));
+    pub(super) fn from_request(head: &Parts) -> Result<Self, Box<HttpResponse>> {
+        let refuse = |status, text: String| Err(Box::new(plain(status, text + "\n")));
         let path = head.uri.path();
         if path.starts_with(DEBUG_INFO) {
             let text = "debug information is not accepted here; send it to Pyroscope itself";
-            return no(StatusCode::NOT_FOUND, text.to_owned());
+            return refuse(StatusCode::NOT_FOUND, text.to_owned());
         }
         if !matches!(path, PUSH | INGEST) {
-            return no(StatusCode::NOT_FOUND, "404 page not found".to_owned());
+            return refuse(StatusCode::NOT_FOUND, "404 page not found".to_owned());
         }
         if head.method != Method::POST {
             return Err(Box::new(response::only_post()));
@@ -67,13 +67,14 @@ impl PushProtocol {
         if path == INGEST {
             return Ok(Self::Ingest);
         }
+
         match media_type(&head.headers) {
             "application/proto" => Ok(Self::Connect(PushEncoding::Protobuf)),
             "application/json" => Ok(Self::Connect(PushEncoding::Json)),
             "application/grpc-web" | "application/grpc-web+proto" => Ok(Self::GrpcWeb),
             "application/grpc" | "application/grpc+proto" => match head.version {
                 Version::HTTP_2 => Ok(Self::Grpc),
-                _ => no(
+                _ => refuse(
                     StatusCode::HTTP_VERSION_NOT_SUPPORTED,
                     "gRPC needs HTTP/2".to_owned(),
                 ),
@@ -83,7 +84,7 @@ impl PushProtocol {
                     "{other:?} is not supported; use application/proto, application/json, \
                      application/grpc or application/grpc-web"
                 );
-                no(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+                refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
             }
         }
     }
@@ -97,10 +98,10 @@ impl PushProtocol {
             Self::Connect(PushEncoding::Json) => ("application/json", &b"{}"[..]),
             Self::GrpcWeb => (GRPC_WEB, GRPC_WEB_SUCCESS),
         };
-        let mut answer = Response::new(Either::Left(Full::from(message)));
+        let mut response = Response::new(Either::Left(Full::from(message)));
         let kind = HeaderValue::from_static(kind);
-        answer.headers_mut().insert(CONTENT_TYPE, kind);
-        answer
+        response.headers_mut().insert(CONTENT_TYPE, kind);
+        response
     }
 
     /// Returns the error response.
@@ -110,10 +111,10 @@ impl PushProtocol {
             Self::Connect(_) => connect_error(refusal).map(Either::Left),
             Self::Grpc => grpc_error(refusal).map(Either::Right),
             Self::GrpcWeb => {
-                let mut answer = grpc_error(refusal).map(Either::Right);
+                let mut response = grpc_error(refusal).map(Either::Right);
                 let kind = HeaderValue::from_static(GRPC_WEB);
-                answer.headers_mut().insert(CONTENT_TYPE, kind);
-                answer
+                response.headers_mut().insert(CONTENT_TYPE, kind);
+                response
             }
         }
     }
@@ -140,11 +141,11 @@ fn connect_error(refusal: &Refusal) -> HttpResponse {
         RefusalKind::Denied => (StatusCode::FORBIDDEN, "permission_denied"),
     };
     let error = serde_json::json!({ "code": code, "message": refusal.message });
-    let mut answer = plain(status, error.to_string());
+    let mut response = plain(status, error.to_string());
     let kind = HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(CONTENT_TYPE, kind);
-    response::delay(&mut answer, refusal);
-    answer
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response::delay(&mut response, refusal);
+    response
 }
 
 #[cfg(test)]
@@ -176,15 +177,16 @@ mod tests {
                 reason: "test",
                 message: "why".into(),
             };
-            let answer = connect_error(&refusal);
+
+            let response = connect_error(&refusal);
             let grpc = grpc_error(&refusal);
             let grpc = Status::from_header_map(grpc.headers()).unwrap();
             let name = format!("{:?}", grpc.code()).to_lowercase();
             assert_eq!(name, code.replace('_', ""));
             let is_later = matches!(status, 429 | 503);
-            assert_eq!(answer.status().as_u16(), status);
+            assert_eq!(response.status().as_u16(), status);
             assert_eq!(
-                answer.headers().contains_key(RETRY_AFTER),
+                response.headers().contains_key(RETRY_AFTER),
                 is_later,
                 "{code}"
             );

@@ -53,8 +53,8 @@ pub(super) struct DecodedPush {
 ///
 /// # Errors
 /// If the request is malformed, or the memory budget is exhausted.
-pub(super) fn read(
-    form: PushEncoding,
+pub(super) fn read_request(
+    encoding: PushEncoding,
     codec: Codec,
     body: &Bytes,
     mut share: RequestReservation,
@@ -70,7 +70,7 @@ pub(super) fn read(
             share,
         },
     };
-    match form {
+    match encoding {
         PushEncoding::Protobuf => reader.protobuf(&plain)?,
         PushEncoding::Json => reader.json(&plain)?,
     }
@@ -108,7 +108,7 @@ impl PushReader<'_> {
             let pairs = || labels.iter().map(|label| (&*label.name, &*label.value));
             for sample in samples.unwrap_or_default() {
                 let id = sample.id.unwrap_or_default();
-                match decode(&sample.raw_profile.unwrap_or_default()) {
+                match decode_base64(&sample.raw_profile.unwrap_or_default()) {
                     Ok(bytes) => self.add_profile(pairs(), &id, bytes.into())?,
                     Err(error) => {
                         let message = format!("the profile is not base64: {error}");
@@ -132,10 +132,13 @@ impl PushReader<'_> {
             let message = format!("the push request has more than {PROFILES_MAX} profiles");
             return Err(Refusal::invalid("too_many_profiles", message));
         }
+
         let checked = check_size(labels.clone())
             .map_err(|error| Refusal::invalid("invalid_labels", error.to_string()))
             // The profile is forwarded unchanged.
-            .and_then(|()| pprof::open(&bytes, self.memory).map(|profile| profile.time));
+            .and_then(|()| {
+                pprof::validate_profile(&bytes, self.memory).map(|profile| profile.time)
+            });
         let profile = match checked {
             Ok(time) => {
                 self.push.has_times &= time > 0;
@@ -174,7 +177,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Decodes bytes in protobuf JSON, which are standard or URL-safe base64.
-fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
+fn decode_base64(text: &str) -> Result<Vec<u8>, DecodeError> {
     if text.contains(['-', '_']) {
         BASE64.decode(text.replace('-', "+").replace('_', "/"))
     } else {
@@ -216,14 +219,14 @@ mod tests {
     /// A profile with one sample type and a timestamp.
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
-    fn push(form: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
+    fn read_push(encoding: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
         let share = RequestReservation::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
-        read(form, Codec::Identity, &body, share, &memory)
+        read_request(encoding, Codec::Identity, &body, share, &memory)
     }
 
-    fn request(profile: &[u8]) -> Vec<u8> {
+    fn push_request(profile: &[u8]) -> Vec<u8> {
         let labels = [
             ("__name__", "process_cpu"),
             ("service_name", "a"),
@@ -246,12 +249,12 @@ mod tests {
         );
         let forms = [
             (PushEncoding::Json, json.into_bytes()),
-            (PushEncoding::Protobuf, request(PROFILE)),
+            (PushEncoding::Protobuf, push_request(PROFILE)),
         ];
-        for (form, body) in forms {
-            let push = push(form, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
+        for (encoding, body) in forms {
+            let push = read_push(encoding, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
             let [Ok(LabeledProfile { labels, content })] = &push.profiles[..] else {
-                panic!("{form:?}")
+                panic!("{encoding:?}")
             };
             let expected = r#"{__name__="process_cpu", app_name="process_cpu", service_name="a"}"#;
             assert_eq!(labels.to_string(), expected);
@@ -272,7 +275,7 @@ mod tests {
             large.extend(format!("\x32\x08{:08x}", number.wrapping_mul(2_654_435_761)).bytes());
         }
         let is_accepted = |profile: &[u8]| {
-            push(PushEncoding::Protobuf, &request(profile))
+            read_push(PushEncoding::Protobuf, &push_request(profile))
                 .is_ok_and(|push| push.profiles[0].is_ok())
         };
         let compressed = Codec::Gzip.compress(&large);
@@ -293,10 +296,10 @@ mod tests {
         let bomb = Codec::Gzip.compress_at(&vec![0; 65 << 20], 9);
         let mut body = Vec::new();
         for profile in [&packed[..], b"main;work 1", &bomb, &packed[..9]] {
-            body.extend(request(profile));
+            body.extend(push_request(profile));
         }
         let push =
-            push(PushEncoding::Protobuf, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
+            read_push(PushEncoding::Protobuf, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
         let reasons: Vec<&str> = push
             .profiles
             .iter()
@@ -311,7 +314,7 @@ mod tests {
 
     #[test]
     fn refuses_malformed_requests() {
-        for (form, body, words) in [
+        for (encoding, body, words) in [
             (PushEncoding::Json, &b"["[..], "not valid Pyroscope JSON"),
             (
                 PushEncoding::Json,
@@ -320,13 +323,13 @@ mod tests {
             ),
             (PushEncoding::Protobuf, b"\x0a\x05x", "truncated"),
         ] {
-            let Err(refusal) = push(form, body) else {
+            let Err(refusal) = read_push(encoding, body) else {
                 panic!("{body:?}")
             };
             assert!(refusal.message.contains(words), "{refusal}");
         }
-        let many = request(PROFILE).repeat(PROFILES_MAX + 1);
-        let Err(refusal) = push(PushEncoding::Protobuf, &many) else {
+        let many = push_request(PROFILE).repeat(PROFILES_MAX + 1);
+        let Err(refusal) = read_push(PushEncoding::Protobuf, &many) else {
             panic!()
         };
         assert_eq!(refusal.reason, "too_many_profiles");

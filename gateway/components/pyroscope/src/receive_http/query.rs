@@ -17,22 +17,23 @@ pub(super) struct IngestQuery {
 }
 
 /// Parses the parameters of a request received at Unix time `now`.
-pub(super) fn read(query: &str, now: u64) -> IngestQuery {
-    let (mut name, mut rest) = (String::new(), Vec::new());
+pub(super) fn parse_ingest(query: &str, now: u64) -> IngestQuery {
+    let mut name = String::new();
+    let mut rest = Vec::new();
     let mut times = [("from", None), ("until", None)];
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
-        if decode(key) == "name" {
-            name = decode(value).into_owned();
+        if percent_decode_value(key) == "name" {
+            name = percent_decode_value(value).into_owned();
         } else if let Some((_, time)) = times.iter_mut().find(|(of, _)| *of == key) {
-            *time = Some(decode(value).into_owned()).filter(|time| !time.is_empty());
+            *time = Some(percent_decode_value(value).into_owned()).filter(|time| !time.is_empty());
         } else {
             rest.push(part.to_owned());
         }
     }
     let has_time = times[0].1.is_some();
     for (key, time) in times {
-        let time = time.map_or_else(|| now.to_string(), |time| absolute(time, now));
+        let time = time.map_or_else(|| now.to_string(), |time| absolute_time(time, now));
         rest.push(format!("{key}={time}"));
     }
     IngestQuery {
@@ -42,7 +43,7 @@ pub(super) fn read(query: &str, now: u64) -> IngestQuery {
     }
 }
 
-fn decode(text: &str) -> Cow<'_, str> {
+fn percent_decode_value(text: &str) -> Cow<'_, str> {
     let text = text.replace('+', " ");
     let decoded = percent_decode_str(&text).decode_utf8_lossy();
     Cow::Owned(decoded.into_owned())
@@ -50,7 +51,7 @@ fn decode(text: &str) -> Cow<'_, str> {
 
 /// Converts a relative time such as `now-10min` to Unix time, so that delayed delivery does not
 /// shift it. Unknown values mean now, as in Pyroscope.
-fn absolute(time: String, now: u64) -> String {
+fn absolute_time(time: String, now: u64) -> String {
     if time.bytes().all(|byte| byte.is_ascii_digit()) {
         return time;
     }
@@ -61,14 +62,14 @@ fn absolute(time: String, now: u64) -> String {
         let end = behind.find(|character: char| character.is_ascii_digit());
         let (unit, next) = behind.split_at(end.unwrap_or(behind.len()));
         let number: u64 = number.parse().unwrap_or_default();
-        ago = ago.saturating_add(number.saturating_mul(seconds(unit)));
+        ago = ago.saturating_add(number.saturating_mul(unit_seconds(unit)));
         offset = next;
     }
     now.saturating_sub(ago).to_string()
 }
 
 /// Returns the seconds in a unit, which is matched by prefix.
-fn seconds(unit: &str) -> u64 {
+fn unit_seconds(unit: &str) -> u64 {
     const DAY: u64 = 24 * 60 * 60;
     let units = [
         ("s", 1),
@@ -90,20 +91,20 @@ mod tests {
 
     #[test]
     fn the_name_is_taken_out_and_the_time_is_always_there() {
-        let found = read("format=jfr&name=a%2Fb%7Bx%3D1%7D&spyName=java%20spy", 100);
+        let found = parse_ingest("format=jfr&name=a%2Fb%7Bx%3D1%7D&spyName=java%20spy", 100);
         let expected = IngestQuery {
             name: "a/b{x=1}".to_owned(),
             rest: "format=jfr&spyName=java%20spy&from=100&until=100".to_owned(),
             has_time: false,
         };
         assert_eq!(found, expected);
-        let found = read("from=1790000000&until=now&name=a+b", 100);
+        let found = parse_ingest("from=1790000000&until=now&name=a+b", 100);
         assert_eq!((&*found.name, found.has_time), ("a b", true));
         assert_eq!(found.rest, "from=1790000000&until=100");
     }
 
     #[test]
-    fn times_that_count_from_now_are_made_absolute() {
+    fn relative_times_become_absolute() {
         for (time, expected) in [
             ("1790000000123", "1790000000123"),
             ("now", "1000000"),
@@ -114,7 +115,11 @@ mod tests {
             ("now-99999999999999999999y", "1000000"),
             ("now-9y9y", "0"),
         ] {
-            assert_eq!(absolute(time.to_owned(), 1_000_000), expected, "{time}");
+            assert_eq!(
+                absolute_time(time.to_owned(), 1_000_000),
+                expected,
+                "{time}"
+            );
         }
     }
 }

@@ -33,14 +33,14 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 /// The request handler.
 #[derive(Debug)]
 pub(super) struct IngestService {
-    pub(super) entrance: PushIngest,
+    pub(super) push_ingest: PushIngest,
 }
 
 impl HttpRequestHandler<Body> for IngestService {
     async fn respond(&self, head: &Parts, body: Incoming) -> Response<Body> {
-        let protocol = match PushProtocol::of(head) {
+        let protocol = match PushProtocol::from_request(head) {
             Ok(protocol) => protocol,
-            Err(answer) => return answer.map(Either::Left),
+            Err(response) => return response.map(Either::Left),
         };
         match self.ingest_request(head, protocol, body).await {
             Ok(()) => protocol.succeed(),
@@ -60,7 +60,7 @@ impl IngestService {
         protocol: PushProtocol,
         body: Incoming,
     ) -> Result<(), Refusal> {
-        let sender = self.entrance.identify(head).await?;
+        let sender = self.push_ingest.identify(head).await?;
         let tenant = sender.tenant.clone();
         let read = match protocol {
             PushProtocol::Ingest => self.ingest(&tenant, head, body).await,
@@ -73,34 +73,38 @@ impl IngestService {
             profiles,
             has_times,
             share,
-        } = read.map_err(|refusal| self.entrance.refused(&tenant, refusal))?;
-        let (mut good, mut fault) = (Vec::with_capacity(profiles.len()), None);
+        } = read.map_err(|refusal| self.push_ingest.refused(&tenant, refusal))?;
+
+        let mut valid = Vec::with_capacity(profiles.len());
+        let mut fault = None;
         for profile in profiles {
             match profile {
-                Ok(profile) => good.push(profile),
+                Ok(profile) => valid.push(profile),
                 Err(refusal) => {
-                    let refusal = self.entrance.refused(&tenant, refusal);
+                    let refusal = self.push_ingest.refused(&tenant, refusal);
                     fault.get_or_insert(refusal.message.into_owned());
                 }
             }
         }
+
         let mut accepted = AcceptedBatch::default();
-        if !good.is_empty() {
+        if !valid.is_empty() {
             let context = BatchContext {
                 tenant,
                 reservation: share.keep(),
                 is_dated: has_times,
                 ..BatchContext::default()
             };
-            let payload = Payload::Pyroscope(PyroscopePayload::new(good));
+            let payload = Payload::Pyroscope(PyroscopePayload::new(valid));
             accepted = self
-                .entrance
+                .push_ingest
                 .submit(&sender, Batch { context, payload })
                 .await?;
         } else if fault.is_none() {
             let refusal = Refusal::invalid("empty", "the push request has no profiles");
-            return Err(self.entrance.refused(&tenant, refusal));
+            return Err(self.push_ingest.refused(&tenant, refusal));
         }
+
         match fault.or(accepted.message) {
             None => Ok(()),
             Some(message) => Err(Refusal::invalid("rejected", message)),
@@ -114,8 +118,8 @@ impl IngestService {
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<DecodedPush, Refusal> {
-        let codec = codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
-        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
+        let codec = header_codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
+        let (body, share) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
         self.push(form, codec, body, share).await
     }
 
@@ -125,8 +129,8 @@ impl IngestService {
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<DecodedPush, Refusal> {
-        let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
-        let (mut pace, mut share) = self.entrance.open(tenant, body);
+        let codec = header_codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
+        let (mut pace, mut share) = self.push_ingest.open(tenant, body);
         let (codec, message) =
             grpc::read_message(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
         self.push(PushEncoding::Protobuf, codec, message, share)
@@ -141,9 +145,9 @@ impl IngestService {
         body: Bytes,
         share: RequestReservation,
     ) -> Result<DecodedPush, Refusal> {
-        let memory = self.entrance.memory().clone();
+        let memory = self.push_ingest.memory().clone();
         let read = offload(body.len(), move || {
-            push::read(form, codec, &body, share, &memory)
+            push::read_request(form, codec, &body, share, &memory)
         });
         let not_read = |error| {
             let message = format!("failed to read the push request: {error}");
@@ -160,8 +164,8 @@ impl IngestService {
     ) -> Result<DecodedPush, Refusal> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
-        let query = query::read(head.uri.query().unwrap_or_default(), now);
-        let named = labels::read(&query.name).and_then(|labels| {
+        let query = query::parse_ingest(head.uri.query().unwrap_or_default(), now);
+        let named = labels::parse_name(&query.name).and_then(|labels| {
             labels::check_size(labels.iter())?;
             Ok(labels)
         });
@@ -169,10 +173,12 @@ impl IngestService {
             let message = format!("invalid name parameter: {why}");
             Refusal::invalid("invalid_labels", message)
         })?;
+
         let content_type = head.headers.get(CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
-        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
+        let (body, share) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
+
         let profile = LabeledProfile {
             labels: with_service(labels),
             content: ProfileContent::Ingest {
@@ -193,7 +199,7 @@ impl IngestService {
 ///
 /// # Errors
 /// If the encoding is not supported.
-fn codec(
+fn header_codec(
     headers: &HeaderMap,
     name: HeaderName,
     known: fn(&str) -> Option<Codec>,

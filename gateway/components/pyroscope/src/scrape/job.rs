@@ -26,7 +26,7 @@ use support::{
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::kinds::{Counted, counted};
+use super::kinds::{Counted, cumulative_types};
 use crate::{
     labels::{DELTA, NAME},
     pprof,
@@ -49,7 +49,7 @@ pub(super) type Pool = schedule::ScrapePool<TargetState>;
 pub(super) struct ProfileScrapeJob {
     client: HttpClient,
     memory: MemoryBudget,
-    outlet: ScrapeOutput,
+    output: ScrapeOutput,
     ctx: ComponentContext,
     targets: Gauge,
     forwarded: Counter,
@@ -64,7 +64,7 @@ pub(super) struct TargetState {
     counted: Option<Counted>,
     delta: Option<Delta>,
     /// The profile to forward.
-    made: Option<Bytes>,
+    profile: Option<Bytes>,
 }
 
 impl ProfileScrapeJob {
@@ -72,7 +72,7 @@ impl ProfileScrapeJob {
         Self {
             client,
             memory: ctx.services().memory().clone(),
-            outlet: ScrapeOutput::new(ctx, fanout),
+            output: ScrapeOutput::new(ctx, fanout),
             ctx: ctx.clone(),
             targets: gauge(
                 ctx,
@@ -101,7 +101,8 @@ impl ProfileScrapeJob {
         if !response.status().is_success() {
             return Err(format!("server returned HTTP status {}", response.status()).into());
         }
-        let (mut body, mut profile) = (response.into_body(), Vec::<u8>::new());
+        let mut body = response.into_body();
+        let mut profile = Vec::<u8>::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.context("failed to read the profile")?;
             let data = frame.into_data().unwrap_or_default();
@@ -118,16 +119,16 @@ impl ProfileScrapeJob {
 }
 
 /// Returns the compressed delta since the previous profile, or `None` for the first.
-fn new_in(
+fn compute_delta(
     profile: &[u8],
     delta: &mut Delta,
     budget: &MemoryBudget,
 ) -> Result<Option<Bytes>, String> {
     let held = budget.reserve(Delta::weigh(profile));
     let _held = held.map_err(|exhausted| exhausted.to_string())?;
-    let made = delta.since_last(profile);
-    let made = made.map_err(|malformed| malformed.to_string())?;
-    Ok(made.map(|made| Codec::Gzip.compress(&made)))
+    let difference = delta.since_last(profile);
+    let difference = difference.map_err(|malformed| malformed.to_string())?;
+    Ok(difference.map(|difference| Codec::Gzip.compress(&difference)))
 }
 
 impl Scraper for ProfileScrapeJob {
@@ -136,7 +137,7 @@ impl Scraper for ProfileScrapeJob {
     fn begin(
         &self,
         target: &ResolvedTarget,
-        left: Option<TargetState>,
+        previous: Option<TargetState>,
     ) -> (TargetState, Option<TargetState>) {
         let mut labels: Labels = SCOPE.into_iter().collect();
         for (name, value) in target.discovered.iter() {
@@ -145,65 +146,67 @@ impl Scraper for ProfileScrapeJob {
         // Some targets compute deltas themselves.
         let counted = match labels.get(DELTA) {
             Some("false") => None,
-            _ => labels.get(NAME).and_then(counted),
+            _ => labels.get(NAME).and_then(cumulative_types),
         };
         if counted.is_some() {
             labels.set(DELTA, "false");
         }
-        let left = left.filter(|left| left.counted == counted);
-        let delta = left.and_then(|left| left.delta);
-        let memory = TargetState {
+        let previous = previous.filter(|previous| previous.counted == counted);
+        let delta = previous.and_then(|previous| previous.delta);
+        let state = TargetState {
             labels,
             counted,
             delta,
-            made: None,
+            profile: None,
         };
-        (memory, None)
+        (state, None)
     }
 
     async fn scrape(
         &self,
         target: &ResolvedTarget,
-        memory: &mut TargetState,
+        state: &mut TargetState,
         _time: i64,
     ) -> Result<(), ComponentError> {
-        memory.made = None;
+        state.profile = None;
         let mut reservation = self.memory.empty_reservation(None);
         let fetched = timeout(target.timeout, self.fetch(target, &mut reservation)).await;
         let profile =
             fetched.map_err(|_| format!("scrape timed out after {:?}", target.timeout))??;
-        let (budget, counted) = (self.memory.clone(), memory.counted);
+        let budget = self.memory.clone();
+        let counted = state.counted;
         let length = profile.len();
-        let mut delta = memory.delta.take().or_else(|| counted.map(Delta::new));
+        let mut delta = state.delta.take().or_else(|| counted.map(Delta::new));
         let work = move || {
-            let made = pprof::open(&profile, &budget)
+            let processed = pprof::validate_profile(&profile, &budget)
                 .map_err(|refusal| refusal.to_string())
                 .and_then(|plain| match &mut delta {
-                    Some(delta) => new_in(&plain.bytes, delta, &budget),
+                    Some(delta) => compute_delta(&plain.bytes, delta, &budget),
                     None => Ok(Some(profile)),
                 });
-            (made, delta)
+            (processed, delta)
         };
         let worked = offload(length, work).await;
-        let (made, delta) =
+        let (processed, delta) =
             worked.map_err(|error| format!("failed to process the profile: {error}"))?;
-        memory.delta = delta;
-        memory.made = made?;
+        state.delta = delta;
+        state.profile = processed?;
         Ok(())
     }
 
     async fn forward(
         &self,
         target: &ResolvedTarget,
-        memory: &mut TargetState,
+        state: &mut TargetState,
         stop: &CancellationToken,
     ) -> u64 {
-        let Some(bytes) = memory.made.take() else {
+        let Some(bytes) = state.profile.take() else {
             return 0;
         };
+
         let length = bytes.len() as u64;
         let profile = LabeledProfile {
-            labels: memory.labels.clone(),
+            labels: state.labels.clone(),
             content: ProfileContent::Pprof {
                 id: String::new(),
                 bytes,
@@ -213,12 +216,14 @@ impl Scraper for ProfileScrapeJob {
             context: BatchContext::default(),
             payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
-        let patience: Duration = target.interval;
-        match self.outlet.forward(&batch, length, patience, stop).await {
+
+        let max_wait: Duration = target.interval;
+        match self.output.forward(&batch, length, max_wait, stop).await {
             Ok(()) => drop(self.forwarded.inc()),
             Err(refusal) => {
                 self.lost.inc();
-                let (component, url) = (self.ctx.id(), &target.url);
+                let component = self.ctx.id();
+                let url = &target.url;
                 tracing::error!(%component, %url, "dropping a profile because no downstream component accepted it: {refusal}");
             }
         }

@@ -90,7 +90,7 @@ pub(super) struct ProfileKind {
 }
 
 /// Returns the cumulative sample types of a profile type, if any.
-pub(super) fn counted(name: &str) -> Option<Counted> {
+pub(super) fn cumulative_types(name: &str) -> Option<Counted> {
     match name {
         "memory" => Some(ALLOCATIONS),
         "block" | "mutex" => Some(WAITING),
@@ -130,12 +130,14 @@ impl ProfilingConfig {
             ),
             ("fgprof", &self.fgprof, "/debug/fgprof", OFF, true),
         ];
-        let own = own
-            .into_iter()
-            .map(|(name, block, path, is_on, lasts)| kind(name, block, path, is_on, lasts, false));
+
+        let own = own.into_iter().map(|(name, block, path, is_on, lasts)| {
+            enabled_kind(name, block, path, is_on, lasts, false)
+        });
         let new = [memory, mutex, block]
             .into_iter()
-            .map(|(name, block, path)| kind(name, block, path, OFF, false, true));
+            .map(|(name, block, path)| enabled_kind(name, block, path, OFF, false, true));
+
         // A custom profile type replaces a built-in one of the same name.
         let is_free =
             |kind: &ProfileKind| self.custom.iter().all(|custom| custom.name != kind.name);
@@ -154,7 +156,7 @@ impl ProfilingConfig {
     }
 }
 
-fn kind(
+fn enabled_kind(
     name: &str,
     block: &Option<ProfileBlock>,
     path: &str,
@@ -179,7 +181,7 @@ fn kind(
 mod tests {
     use super::*;
 
-    fn paths(text: &str) -> Vec<(String, String, bool)> {
+    fn profile_paths(text: &str) -> Vec<(String, String, bool)> {
         let config: ProfilingConfig = support::testing::decode(text).unwrap();
         let kinds = config.kinds().into_iter();
         kinds
@@ -197,12 +199,12 @@ mod tests {
             ("process_cpu", "/debug/pprof/profile", true),
         ];
         let expected = expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c));
-        assert_eq!(paths(""), expected);
+        assert_eq!(profile_paths(""), expected);
     }
 
     #[test]
     fn block_overrides_only_its_arguments() {
-        let found = paths(
+        let found = profile_paths(
             "profile.memory { enabled = false }
             profile.block { enabled = false }
             profile.goroutine { path = \"/g\" }

@@ -3,11 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use engine::{discovery::Target, graph::ComponentError};
-use support::scrape::target::{ResolvedTarget, address, given, owned, query, sort, url};
+use support::scrape::target::{
+    ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, partition_resolved,
+    target_address,
+};
 
 use super::{
     Arguments,
-    kinds::{ProfileKind, counted},
+    kinds::{ProfileKind, cumulative_types},
 };
 use crate::{
     labels::{DELTA, NAME, SERVICE_NAME},
@@ -19,23 +22,24 @@ const PATH: &str = "__profile_path__";
 const PATH_PREFIX: &str = "__profile_path_prefix__";
 
 /// Returns the deduplicated scrape targets and the errors of invalid ones.
-pub(super) fn resolve(arguments: &Arguments) -> (Vec<ResolvedTarget>, Vec<String>) {
+pub(super) fn resolve_targets(arguments: &Arguments) -> (Vec<ResolvedTarget>, Vec<String>) {
     let kinds = arguments.profiling_config.kinds();
     let each = arguments.targets.iter().flat_map(|target| {
         let kinds = kinds.iter();
-        kinds.map(move |kind| one(arguments, target, kind))
+        kinds.map(move |kind| resolve_target(arguments, target, kind))
     });
-    sort(each)
+    partition_resolved(each)
 }
 
-fn one(
+fn resolve_target(
     arguments: &Arguments,
     target: &Target,
     kind: &ProfileKind,
 ) -> Result<ResolvedTarget, ComponentError> {
-    let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
-    let address = with_port(address(target)?, scheme);
-    let service = service::name(target, "");
+    let scheme = non_empty_label(target, "__scheme__").unwrap_or(&arguments.scheme);
+    let address = with_port(target_address(target)?, scheme);
+    let service = service::infer_name(target, "");
+
     let mut all: BTreeMap<&str, &str> = target
         .iter()
         .filter(|(_, value)| !value.is_empty())
@@ -55,12 +59,13 @@ fn one(
         }
     }
     all.insert("__address__", &address);
-    if counted(&kind.name).is_some() && (kind.is_new || kind.lasts) {
+    if cumulative_types(&kind.name).is_some() && (kind.is_new || kind.lasts) {
         all.insert(DELTA, "false");
     }
+
     let mut params = arguments.params.clone();
     if kind.lasts {
-        let seconds = measuring(arguments).as_secs().to_string();
+        let seconds = profiling_duration(arguments).as_secs().to_string();
         params.insert("seconds".to_owned(), vec![seconds]);
     }
     // The target responds only after the profiling duration.
@@ -71,6 +76,7 @@ fn one(
     } else {
         Duration::ZERO
     };
+
     let part = |name| {
         all.get(name)
             .map_or("", |part| part.trim_start_matches('/'))
@@ -79,22 +85,23 @@ fn one(
         "" => String::new(),
         prefix => format!("/{prefix}"),
     };
-    let path = format!("{prefix}/{}{}", part(PATH), query(params, target));
-    let url = url(scheme, &address, &path)?;
-    let shown = all.iter().filter(|(name, _)| !name.starts_with("__"));
-    let labels = owned(shown.map(|(name, value)| (*name, *value)).collect());
+    let path = format!("{prefix}/{}{}", part(PATH), build_query(params, target));
+    let url = build_url(scheme, &address, &path)?;
+
+    let public = all.iter().filter(|(name, _)| !name.starts_with("__"));
+    let labels = owned_labels(public.map(|(name, value)| (*name, *value)).collect());
     Ok(ResolvedTarget {
         job: None,
         url,
         interval: arguments.scrape_interval,
         timeout: arguments.scrape_timeout + wait,
         labels,
-        discovered: owned(all),
+        discovered: owned_labels(all),
     })
 }
 
 /// Returns the profiling duration to request.
-fn measuring(arguments: &Arguments) -> Duration {
+fn profiling_duration(arguments: &Arguments) -> Duration {
     let rest = arguments
         .scrape_interval
         .saturating_sub(Duration::from_secs(1));
@@ -115,13 +122,13 @@ fn with_port(address: &str, scheme: &str) -> String {
 mod tests {
     use super::*;
 
-    fn resolved(targets: &str, more: &str) -> (Vec<ResolvedTarget>, Vec<String>) {
+    fn resolve_text(targets: &str, more: &str) -> (Vec<ResolvedTarget>, Vec<String>) {
         let text = format!("targets = [{targets}]\nforward_to = []\n{more}");
-        resolve(&support::testing::decode(&text).unwrap())
+        resolve_targets(&support::testing::decode(&text).unwrap())
     }
 
-    fn urls(targets: &str, more: &str) -> Vec<String> {
-        let (targets, faults) = resolved(targets, more);
+    fn scrape_urls(targets: &str, more: &str) -> Vec<String> {
+        let (targets, faults) = resolve_text(targets, more);
         assert_eq!(faults, [""; 0]);
         targets
             .iter()
@@ -139,7 +146,8 @@ mod tests {
             "http://localhost:9090/debug/pprof/mutex",
             "http://localhost:9090/debug/pprof/profile?seconds=14",
         ];
-        assert_eq!(urls(local, ""), expected);
+        assert_eq!(scrape_urls(local, ""), expected);
+
         let only_cpu = "profile.memory { enabled = false }\nprofile.block { enabled = false }\n\
                         profile.goroutine { enabled = false }\nprofile.mutex { enabled = false }";
         for (target, more, expected) in [
@@ -165,15 +173,17 @@ mod tests {
             ),
         ] {
             let more = format!("profiling_config {{\n{only_cpu}\n{more}\n}}");
-            assert_eq!(urls(target, &more), [expected]);
+            assert_eq!(scrape_urls(target, &more), [expected]);
         }
+
         let slow = "scrape_interval = \"60s\"\ndelta_profiling_duration = \"20s\"";
-        assert!(urls(local, slow)[4].ends_with("seconds=20"));
+        assert!(scrape_urls(local, slow)[4].ends_with("seconds=20"));
     }
 
     #[test]
     fn labels_identify_target_and_profile_type() {
-        let (targets, _) = resolved(r#"{"__address__" = "h:1", "foo" = "bar", "none" = ""}"#, "");
+        let (targets, _) =
+            resolve_text(r#"{"__address__" = "h:1", "foo" = "bar", "none" = ""}"#, "");
         let labels: Vec<(&str, &str)> = targets[4]
             .discovered
             .iter()
@@ -196,7 +206,7 @@ mod tests {
     #[test]
     fn invalid_target_does_not_affect_others() {
         let bad = r#"{"__address__" = "http://a/b"}, {"a" = "b"}, {"__address__" = "a:1"}"#;
-        let (targets, faults) = resolved(bad, "");
+        let (targets, faults) = resolve_text(bad, "");
         assert_eq!((targets.len(), faults.len()), (5, 10));
     }
 }

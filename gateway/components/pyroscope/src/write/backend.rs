@@ -29,7 +29,7 @@ const PATH: &str = ":path";
 const CONTENT_TYPE: &str = "content-type";
 
 /// Returns the WAL metadata of an `/ingest` request.
-pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> RequestMetadata {
+pub(super) fn ingest_metadata(name: &str, query: &str, content_type: &str) -> RequestMetadata {
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let path = format!("/ingest?name={name}&{query}");
     let pairs = [(PATH, path.as_str()), (CONTENT_TYPE, content_type)];
@@ -55,7 +55,8 @@ impl PyroscopeBackend {
         endpoint: &PushEndpoint,
         metrics: WriteMetrics,
     ) -> Result<Self, ComponentError> {
-        let (headers, private) = (endpoint.headers.keys(), endpoint.client.http_headers.keys());
+        let headers = endpoint.headers.keys();
+        let private = endpoint.client.http_headers.keys();
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
             pusher: PushClient::new(endpoint)?,
@@ -67,13 +68,13 @@ impl PyroscopeBackend {
     }
 
     async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
-        let said = |name| request.metadata.values(name).next();
-        let (path, kind) = match said(PATH) {
+        let metadata_value = |name| request.metadata.values(name).next();
+        let (path, kind) = match metadata_value(PATH) {
             Some(path) => (path, "ingest"),
             None => (PUSH, "push"),
         };
         let url = match self.pusher.url() {
-            Ok(url) => below(url, path),
+            Ok(url) => join_url(url, path),
             Err(error) => {
                 return DeliveryVerdict::Pause {
                     message: error.to_string(),
@@ -83,13 +84,15 @@ impl PyroscopeBackend {
         let Some(url) = url else {
             return DeliveryVerdict::refused("invalid", format!("{path:?} is not a valid path"));
         };
+
         let mut content = HeaderMap::new();
-        let content_type = said(CONTENT_TYPE).unwrap_or("application/proto");
+        let content_type = metadata_value(CONTENT_TYPE).unwrap_or("application/proto");
         if let Ok(value) = HeaderValue::from_str(content_type)
             && !value.is_empty()
         {
             content.insert(header::CONTENT_TYPE, value);
         }
+
         let permit = self
             .uplink
             .acquire(&request, request.frame.bytes.len())
@@ -102,20 +105,22 @@ impl PyroscopeBackend {
         let bytes = request.frame.bytes.len() as u64;
         let started = Instant::now();
         let content = (content, request.attempt);
-        let answer = self.pusher.post(url, content, &tenant, request.frame.bytes);
-        let answer = answer.await;
+        let response = self.pusher.post(url, content, &tenant, request.frame.bytes);
+        let response = response.await;
         self.metrics
             .took(&format!("{kind}_downstream"), started.elapsed());
-        let verdict = match answer {
-            Ok(answer) => classify_response(
-                answer.status(),
-                answer.headers(),
-                answer.body(),
+
+        let verdict = match response {
+            Ok(response) => classify_response(
+                response.status(),
+                response.headers(),
+                response.body(),
                 self.retries_429,
             ),
             Err(verdict) => verdict,
         };
         permit.finish(&verdict);
+
         match &verdict {
             DeliveryVerdict::Delivered => {
                 let age = SystemTime::now().duration_since(request.accepted_at);
@@ -156,7 +161,7 @@ impl Destination for PyroscopeBackend {
 }
 
 /// Appends a path to an endpoint's URL.
-fn below(url: &Uri, path: &str) -> Option<Uri> {
+fn join_url(url: &Uri, path: &str) -> Option<Uri> {
     let path = format!("{}{path}", url.path().trim_end_matches('/'));
     let mut parts = url.clone().into_parts();
     parts.path_and_query = Some(path.parse::<PathAndQuery>().ok()?);
@@ -185,7 +190,7 @@ fn classify_response(
         }
         _ => None,
     };
-    let known = fault.and_then(|fault| Some((code(&fault.code)?, fault.message)));
+    let known = fault.and_then(|fault| Some((grpc_code(&fault.code)?, fault.message)));
     let verdict = match (status.as_u16(), known) {
         (408 | 413 | 422, _) | (_, None) => classify::http(Signal::Profiles, status, headers, body),
         (_, Some((code, message))) => {
@@ -193,6 +198,7 @@ fn classify_response(
             classify::grpc(Signal::Profiles, Err(&status))
         }
     };
+
     match verdict {
         DeliveryVerdict::Retry { message, .. }
             if status == StatusCode::TOO_MANY_REQUESTS && !retries_429 =>
@@ -213,7 +219,7 @@ fn classify_response(
 }
 
 /// Converts a Connect error code to a gRPC code.
-fn code(name: &str) -> Option<Code> {
+fn grpc_code(name: &str) -> Option<Code> {
     Some(match name {
         "canceled" => Code::Cancelled,
         "unknown" => Code::Unknown,
@@ -239,7 +245,12 @@ fn code(name: &str) -> Option<Code> {
 mod tests {
     use super::*;
 
-    fn verdict(status: u16, content_type: &str, body: &str, retries_429: bool) -> &'static str {
+    fn verdict_name(
+        status: u16,
+        content_type: &str,
+        body: &str,
+        retries_429: bool,
+    ) -> &'static str {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
@@ -339,14 +350,15 @@ mod tests {
             (502, "text/html", "<html>".to_owned(), "unanswered"),
         ] {
             assert_eq!(
-                verdict(status, kind, &body, true),
+                verdict_name(status, kind, &body, true),
                 expected,
                 "{status} {body}"
             );
         }
+
         let limited = fault("resource_exhausted", "push rate limit exceeded");
-        assert_eq!(verdict(429, JSON, &limited, false), "rate_limited");
-        assert_eq!(verdict(503, JSON, "", false), "retry");
+        assert_eq!(verdict_name(429, JSON, &limited, false), "rate_limited");
+        assert_eq!(verdict_name(503, JSON, "", false), "retry");
     }
 
     #[test]
@@ -355,10 +367,10 @@ mod tests {
             ("http://a:4040", "http://a:4040/ingest?name=x"),
             ("https://a/b/?c=d", "https://a/b/ingest?name=x"),
         ] {
-            let found = below(&url.parse().unwrap(), "/ingest?name=x").unwrap();
+            let found = join_url(&url.parse().unwrap(), "/ingest?name=x").unwrap();
             assert_eq!(found.to_string(), expected);
         }
-        let headers = ingest("a{b=c}", "from=1", "binary/octet-stream");
+        let headers = ingest_metadata("a{b=c}", "from=1", "binary/octet-stream");
         let expected = [
             (":path", "/ingest?name=a%7Bb%3Dc%7D&from=1"),
             ("content-type", "binary/octet-stream"),

@@ -38,7 +38,7 @@ struct TypeLabels {
     r#type: String,
 }
 
-fn times() -> Histogram {
+fn latency_histogram() -> Histogram {
     Histogram::new([
         0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
     ])
@@ -56,6 +56,7 @@ impl WriteMetrics {
             let family: Family<EndpointLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
+
         Self {
             sent: ProfileTotals {
                 bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
@@ -80,7 +81,7 @@ impl WriteMetrics {
                 "Duration of requests (push_downstream, ingest_downstream), and time from \
                  accepting a profile until Pyroscope accepted it (push_endpoint, \
                  ingest_endpoint)",
-                times,
+                latency_histogram,
             ),
             labels,
         }

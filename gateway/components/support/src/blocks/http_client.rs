@@ -21,7 +21,7 @@ pub use url::{UrlError, url};
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use credential::given;
+use credential::non_empty;
 use engine::net::{
     client::{ClientSettings, PooledClient},
     dial,
@@ -143,7 +143,7 @@ impl HttpClientArguments {
     /// # Errors
     /// See [`HttpClient::new`].
     pub fn plain_client(&self) -> Result<PooledClient, HttpClientError> {
-        settings(self.proxy(), self.tls_config.as_ref(), false).map(PooledClient::new)
+        client_settings(self.proxy(), self.tls_config.as_ref(), false).map(PooledClient::new)
     }
 
     /// Whether any authentication method is configured.
@@ -168,7 +168,10 @@ impl HttpClientArguments {
         let given = [
             ("authorization", self.authorization.is_some()),
             ("basic_auth", self.basic_auth.is_some()),
-            ("bearer_token", given(self.bearer_token.as_ref()).is_some()),
+            (
+                "bearer_token",
+                non_empty(self.bearer_token.as_ref()).is_some(),
+            ),
             ("bearer_token_file", !self.bearer_token_file.is_empty()),
             ("oauth2", self.oauth2.is_some()),
         ];
@@ -188,7 +191,7 @@ impl HttpClientArguments {
             ));
         }
         self.proxy().check()?;
-        headers("http_headers", &self.http_headers).map(drop)
+        parse_headers("http_headers", &self.http_headers).map(drop)
     }
 
     fn proxy(&self) -> ProxyArguments<'_> {
@@ -209,6 +212,7 @@ impl ProxyArguments<'_> {
                 format!("has no effect without {needs}"),
             ))
         };
+
         if self.from_environment && !self.url.is_empty() {
             return Err(ArgumentError::new(
                 "proxy_url",
@@ -222,6 +226,7 @@ impl ProxyArguments<'_> {
                  environment variable",
             ));
         }
+
         if self.url.is_empty() && !self.no_proxy.is_empty() {
             return without("no_proxy", "proxy_url");
         }
@@ -231,7 +236,7 @@ impl ProxyArguments<'_> {
                 "proxy_url or proxy_from_environment",
             );
         }
-        headers("proxy_connect_header", self.headers).map(drop)
+        parse_headers("proxy_connect_header", self.headers).map(drop)
     }
 
     fn proxy(&self) -> Result<ProxyConfig, ProxyUrlError> {
@@ -244,7 +249,7 @@ impl ProxyArguments<'_> {
 }
 
 /// Builds client settings from the proxy and TLS arguments.
-fn settings(
+fn client_settings(
     proxy: ProxyArguments<'_>,
     tls: Option<&TlsConfig>,
     http2: bool,
@@ -254,7 +259,7 @@ fn settings(
     } else {
         &["http/1.1"]
     };
-    let proxy_headers = headers("proxy_connect_header", proxy.headers);
+    let proxy_headers = parse_headers("proxy_connect_header", proxy.headers);
     Ok(ClientSettings {
         dial: dial::DialSettings {
             tls: client_tls(tls, protocols)?,
@@ -305,24 +310,24 @@ const RESERVED: [HeaderName; 5] = [
 ];
 
 /// Converts a header argument to a map. Values are marked sensitive so that they are never logged.
-fn headers(
+fn parse_headers(
     argument: &'static str,
     given: &BTreeMap<String, Vec<Secret>>,
 ) -> Result<HeaderMap, ArgumentError> {
     let mut headers = HeaderMap::new();
     for (name, values) in given {
-        let wrong = |why: &str| ArgumentError::new(argument, format!("contains {name:?}, {why}"));
+        let invalid = |why: &str| ArgumentError::new(argument, format!("contains {name:?}, {why}"));
         let header = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| wrong("which is not a valid HTTP header name"))?;
+            .map_err(|_| invalid("which is not a valid HTTP header name"))?;
         if argument == "http_headers" && RESERVED.contains(&header) {
-            return Err(wrong(
+            return Err(invalid(
                 "which is reserved and set by the client; use the authentication blocks for \
                  credentials",
             ));
         }
         for value in values {
             let mut value = HeaderValue::from_str(value.expose())
-                .map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
+                .map_err(|_| invalid("whose value is not a valid HTTP header value"))?;
             value.set_sensitive(true);
             headers.append(header.clone(), value);
         }

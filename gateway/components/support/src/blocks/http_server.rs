@@ -83,7 +83,8 @@ impl HttpServer {
     /// # Errors
     /// Fails if the address is invalid.
     pub fn address(&self) -> Result<ListenAddress, AddressError> {
-        let (host, port) = (self.listen_address.as_str(), self.listen_port);
+        let host = self.listen_address.as_str();
+        let port = self.listen_port;
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         ListenAddress::new(
             "tcp",
@@ -102,11 +103,11 @@ impl HttpServer {
     pub fn server(&self) -> Result<ServerConfig, ComponentError> {
         self.identification(None)?;
         let mut limits = ServerLimits {
-            idle_timeout: positive(self.server_idle_timeout),
-            age: positive(self.max_connection_age),
+            idle_timeout: non_zero(self.server_idle_timeout),
+            age: non_zero(self.max_connection_age),
             ..ServerLimits::default()
         };
-        if let Some(timeout) = positive(self.server_read_timeout) {
+        if let Some(timeout) = non_zero(self.server_read_timeout) {
             limits.header_timeout = timeout;
         }
         if self.conn_limit > 0 {
@@ -147,7 +148,8 @@ impl HttpServer {
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let (address, server) = (self.address()?, self.server()?);
+        let address = self.address()?;
+        let server = self.server()?;
         let listener = ctx.services().listeners().open(&address).await?;
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");
@@ -170,15 +172,15 @@ impl HttpServer {
 
     /// Timeout for reading a request body.
     pub fn read_timeout(&self) -> Option<Duration> {
-        positive(self.server_read_timeout)
+        non_zero(self.server_read_timeout)
     }
 
     /// Timeout for producing a response.
     pub fn write_timeout(&self) -> Option<Duration> {
-        positive(self.server_write_timeout)
+        non_zero(self.server_write_timeout)
     }
 }
 
-fn positive(time: Duration) -> Option<Duration> {
+fn non_zero(time: Duration) -> Option<Duration> {
     Some(time).filter(|time| !time.is_zero())
 }

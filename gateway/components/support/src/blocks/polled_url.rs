@@ -57,13 +57,14 @@ impl PolledUrl {
     fn request(&self) -> Result<Request<Bytes>, ArgumentError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong =
+            let invalid =
                 |why: &str| ArgumentError::new("headers", format!("contains {name:?}, {why}"));
             let value = HeaderValue::from_str(value);
-            let value = value.map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
+            let value =
+                value.map_err(|_| invalid("whose value is not a valid HTTP header value"))?;
             let name = HeaderName::from_bytes(name.as_bytes());
             headers.insert(
-                name.map_err(|_| wrong("which is not a valid HTTP header name"))?,
+                name.map_err(|_| invalid("which is not a valid HTTP header name"))?,
                 value,
             );
         }
@@ -84,7 +85,7 @@ impl PolledUrl {
 
     /// Returns the polling timer. Its first tick is one period from now.
     pub fn polls(&self) -> Interval {
-        polls(self.poll_frequency)
+        poll_timer(self.poll_frequency)
     }
 
     /// Sends one request and returns the response body.
@@ -98,17 +99,17 @@ impl PolledUrl {
         bytes_max: usize,
     ) -> Result<Bytes, ComponentError> {
         let request = self.request()?;
-        let asked = client.send_whole(request, self.poll_timeout, bytes_max);
-        let answer = asked.await?;
-        match answer.status() {
-            StatusCode::OK => Ok(answer.into_body()),
+        let pending = client.send_whole(request, self.poll_timeout, bytes_max);
+        let response = pending.await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()),
             status => Err(format!("{} returned {status}", self.url).into()),
         }
     }
 }
 
 /// Returns a timer whose first tick is one period from now.
-pub fn polls(frequency: Duration) -> Interval {
+pub fn poll_timer(frequency: Duration) -> Interval {
     let mut polls = tokio::time::interval_at(Instant::now() + frequency, frequency);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     polls

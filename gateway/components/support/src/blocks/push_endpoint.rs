@@ -116,13 +116,13 @@ impl PushEndpoint {
     /// Fails unless it is an HTTP or HTTPS URL with a host.
     pub fn url(&self) -> Result<Uri, EndpointUrlError> {
         let text = self.shown_url();
-        let wrong = || EndpointUrlError(text.clone());
-        let url: Uri = text.parse().map_err(|_| wrong())?;
+        let invalid = || EndpointUrlError(text.clone());
+        let url: Uri = text.parse().map_err(|_| invalid())?;
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
         if is_http && url.host().is_some() {
             Ok(url)
         } else {
-            Err(wrong())
+            Err(invalid())
         }
     }
 
@@ -261,10 +261,11 @@ impl PushClient {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = url;
         *request.headers_mut() = content;
-        let (timeout, bytes_max) = (self.timeout, RESPONSE_BYTES_MAX);
-        let answer = self.client.deliver(request, &private, timeout, bytes_max);
-        match answer.await {
-            Ok(answer) => Ok(answer),
+        let timeout = self.timeout;
+        let bytes_max = RESPONSE_BYTES_MAX;
+        let response = self.client.deliver(request, &private, timeout, bytes_max);
+        match response.await {
+            Ok(response) => Ok(response),
             Err(error) => Err(no_response(&self.client, error).await),
         }
     }
@@ -312,13 +313,15 @@ pub fn endpoints<'e>(
             }
             name => (name.to_owned(), String::new()),
         });
+
     let keys = keys(&identities.collect::<Vec<_>>());
-    let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
-    if let Some(host) = twice.map(|at| endpoints[at].0.host()) {
+    let duplicate = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
+    if let Some(host) = duplicate.map(|at| endpoints[at].0.host()) {
         return Err(format!("at {host} is duplicated; give each endpoint a unique name").into());
     }
-    let known = keys.into_iter().zip(&endpoints);
-    let known = known.map(|(key, (endpoint, tenant))| EndpointIdentity {
+
+    let identities = keys.into_iter().zip(&endpoints);
+    let identities = identities.map(|(key, (endpoint, tenant))| EndpointIdentity {
         key,
         is_named: !endpoint.name.is_empty(),
         target: {
@@ -329,7 +332,7 @@ pub fn endpoints<'e>(
             )
         },
     });
-    Ok(EndpointSet::new(component, known.collect())?)
+    Ok(EndpointSet::new(component, identities.collect())?)
 }
 
 /// Computes a queue key for each endpoint. Endpoints that share a URL, such as tenants of one
@@ -354,13 +357,14 @@ fn short_hash(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn endpoint(text: &str) -> Result<PushEndpoint, String> {
+    fn decode_endpoint(text: &str) -> Result<PushEndpoint, String> {
         crate::testing::decode(text)
     }
 
     #[test]
     fn defaults_match_alloy_except_unlimited_retries() {
-        let endpoint = endpoint(r#"url = "http://user@loki:3100/loki/api/v1/push""#).unwrap();
+        let endpoint =
+            decode_endpoint(r#"url = "http://user@loki:3100/loki/api/v1/push""#).unwrap();
         let retry = endpoint.retry();
         assert_eq!(retry.initial, Duration::from_millis(500));
         assert_eq!(retry.max, Duration::from_secs(300));
@@ -370,7 +374,7 @@ mod tests {
 
     #[test]
     fn url_credentials_are_sent_but_not_displayed() {
-        let endpoint = endpoint(r#"url = "http://me:key@loki:3100/push""#).unwrap();
+        let endpoint = decode_endpoint(r#"url = "http://me:key@loki:3100/push""#).unwrap();
         assert_eq!(endpoint.url().unwrap(), "http://loki:3100/push");
         assert_eq!(endpoint.shown_url(), "http://loki:3100/push");
         assert_eq!(endpoint.identity(), "me@http://loki:3100/push");
@@ -382,7 +386,7 @@ mod tests {
     #[test]
     fn max_retries_becomes_sum_of_backoffs() {
         let text = "url = \"http://a\"\nmax_backoff_retries = 4\nmax_backoff_period = \"2s\"";
-        let retry_deadline = endpoint(text).unwrap().retry().max_elapsed;
+        let retry_deadline = decode_endpoint(text).unwrap().retry().max_elapsed;
         let pauses = Duration::from_millis(500 + 1000 + 2000 + 2000);
         assert_eq!(retry_deadline, Some(pauses));
     }
@@ -390,12 +394,16 @@ mod tests {
     #[test]
     fn duplicate_endpoints_are_rejected() {
         let of = |texts: &[&str]| {
-            let all: Vec<_> = texts.iter().map(|text| endpoint(text).unwrap()).collect();
+            let all: Vec<_> = texts
+                .iter()
+                .map(|text| decode_endpoint(text).unwrap())
+                .collect();
             endpoints(&"a.b.c".into(), all.iter().map(|one| (one, "")))
                 .map(drop)
                 .map_err(|error| error.to_string())
         };
-        let (one, named) = (r#"url = "http://a""#, "url = \"http://a\"\nname = \"b/d\"");
+        let one = r#"url = "http://a""#;
+        let named = "url = \"http://a\"\nname = \"b/d\"";
         assert_eq!(of(&[one, named, r#"url = "http://c""#]), Ok(()));
         let tenant = "url = \"http://a\"\nheaders = {\"X-Scope-OrgID\" = \"b\"}";
         assert_eq!(of(&[one, tenant]), Ok(()));
@@ -411,7 +419,7 @@ mod tests {
             let text = format!("url = {url:?}");
             let warnings = crate::testing::warnings::<PushEndpoint>(&text);
             assert!(warnings[0].contains("data is queued"), "{warnings:?}");
-            let pusher = PushClient::new(&endpoint(&text).unwrap()).unwrap();
+            let pusher = PushClient::new(&decode_endpoint(&text).unwrap()).unwrap();
             assert!(
                 pusher
                     .url()
@@ -431,7 +439,7 @@ mod tests {
                 "remote_timeout",
             ),
         ] {
-            let error = endpoint(text).unwrap_err();
+            let error = decode_endpoint(text).unwrap_err();
             assert!(error.contains(argument), "{text}: {error}");
         }
     }

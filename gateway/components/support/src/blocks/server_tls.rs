@@ -154,13 +154,14 @@ impl AdminTlsBlock {
                 "is not supported: Corten does not run on Windows; use cert_file and key_file";
             return Err(ArgumentError::new("windows_certificate_filter", reason));
         }
+
         let has = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
         let has_key = self
             .key_pem
             .as_ref()
             .is_some_and(|key| !key.expose().is_empty());
-        let (has_client_ca, has_client_ca_file) =
-            (has(&self.client_ca_pem), has(&self.client_ca_file));
+        let has_client_ca = has(&self.client_ca_pem);
+        let has_client_ca_file = has(&self.client_ca_file);
         for (name, text, file) in [
             ("client_ca_pem", has_client_ca, has_client_ca_file),
             ("cert_pem", has(&self.cert_pem), has(&self.cert_file)),
@@ -180,15 +181,22 @@ impl AdminTlsBlock {
                 _ => {}
             }
         }
+
         if (has_client_ca || has_client_ca_file)
             && self.client_auth_type == ClientAuthType::NoClientCert
         {
             let reason = "must not be \"NoClientCert\" when client_ca_pem or client_ca_file is set";
             return Err(ArgumentError::new("client_auth_type", reason));
         }
-        version(&self.min_version).map_err(|error| ArgumentError::new("min_version", error))?;
-        version(&self.max_version).map_err(|error| ArgumentError::new("max_version", error))?;
-        let curves = self.curve_preferences.iter().map(|name| curve(name));
+
+        normalize_version(&self.min_version)
+            .map_err(|error| ArgumentError::new("min_version", error))?;
+        normalize_version(&self.max_version)
+            .map_err(|error| ArgumentError::new("max_version", error))?;
+        let curves = self
+            .curve_preferences
+            .iter()
+            .map(|name| normalize_curve(name));
         curves
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| ArgumentError::new("curve_preferences", error))?;
@@ -198,7 +206,9 @@ impl AdminTlsBlock {
     /// Returns warnings for the values that have no effect.
     pub fn warnings(&self) -> Vec<(&'static str, String)> {
         let curves = self.curve_preferences.iter();
-        let curves: Vec<String> = curves.filter_map(|name| curve(name).ok()).collect();
+        let curves: Vec<String> = curves
+            .filter_map(|name| normalize_curve(name).ok())
+            .collect();
         left_out(&self.min_version, &self.cipher_suites, &curves)
     }
 
@@ -208,12 +218,15 @@ impl AdminTlsBlock {
     /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
-        let curves = self.curve_preferences.iter().map(|name| curve(name));
+        let curves = self
+            .curve_preferences
+            .iter()
+            .map(|name| normalize_curve(name));
         let settings = TlsSettings {
-            certificate: pem(self.cert_pem.as_deref(), &self.cert_file),
-            key: pem(key_pem, &self.key_file),
-            min_version: version(&self.min_version)?.to_owned(),
-            max_version: version(&self.max_version)?.to_owned(),
+            certificate: pem_source(self.cert_pem.as_deref(), &self.cert_file),
+            key: pem_source(key_pem, &self.key_file),
+            min_version: normalize_version(&self.min_version)?.to_owned(),
+            max_version: normalize_version(&self.max_version)?.to_owned(),
             cipher_suites: self.cipher_suites.clone(),
             curves: curves.collect::<Result<_, _>>()?,
             reload_interval: CERTIFICATE_AGE,
@@ -228,7 +241,7 @@ impl AdminTlsBlock {
     }
 
     fn clients(&self) -> ClientCertificates {
-        let authorities = pem(self.client_ca_pem.as_deref(), &self.client_ca_file);
+        let authorities = pem_source(self.client_ca_pem.as_deref(), &self.client_ca_file);
         let unchecked = |required, hints| ClientCertificates::Unchecked { required, hints };
         let checked = |required, authorities| ClientCertificates::Checked {
             required,
@@ -244,7 +257,7 @@ impl AdminTlsBlock {
     }
 }
 
-fn pem(text: Option<&str>, file: &Option<String>) -> Option<PemSource> {
+fn pem_source(text: Option<&str>, file: &Option<String>) -> Option<PemSource> {
     match (
         text.unwrap_or_default(),
         file.as_deref().unwrap_or_default(),
@@ -256,7 +269,7 @@ fn pem(text: Option<&str>, file: &Option<String>) -> Option<PemSource> {
 }
 
 /// Converts this block's TLS version name to the common form.
-fn version(name: &str) -> Result<&'static str, ServerTlsError> {
+fn normalize_version(name: &str) -> Result<&'static str, ServerTlsError> {
     match name {
         "TLS12" => Ok("1.2"),
         "TLS13" => Ok("1.3"),
@@ -267,7 +280,7 @@ fn version(name: &str) -> Result<&'static str, ServerTlsError> {
 }
 
 /// Converts this block's key exchange group name to the common form.
-fn curve(name: &str) -> Result<String, ServerTlsError> {
+fn normalize_curve(name: &str) -> Result<String, ServerTlsError> {
     match name {
         "X25519" | "CurveP256" | "CurveP384" | "CurveP521" => Ok(name.replace("Curve", "")),
         _ => Err(ServerTlsError::Curve(name.to_owned())),

@@ -52,11 +52,17 @@ impl TailerKey {
 }
 
 /// Encodes a position. The first number is a time, which is used to evict old positions.
-pub fn numbers(place: &ReadPosition) -> [u64; 5] {
-    [place.time, place.file, place.offset, place.text, place.line]
+pub fn numbers(read_position: &ReadPosition) -> [u64; 5] {
+    [
+        read_position.time,
+        read_position.file,
+        read_position.offset,
+        read_position.text,
+        read_position.line,
+    ]
 }
 
-fn place([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
+fn from_numbers([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
     ReadPosition {
         file,
         offset,
@@ -86,17 +92,17 @@ impl FilePositions {
     /// Iterates over all file positions that existed at startup.
     pub(super) fn all(&self) -> impl Iterator<Item = ReadPosition> {
         let files = self.before.iter().filter(|(key, _)| **key > LAST_SEARCH);
-        files.map(|(_, numbers)| place(*numbers))
+        files.map(|(_, numbers)| from_numbers(*numbers))
     }
 
     /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
     /// migrated.
-    pub(super) fn of(
+    pub(super) fn for_file(
         &self,
         key: &TailerKey,
         labels: &Labels,
     ) -> Result<TargetPosition<5>, wal::Error> {
-        let position = self.positions.of(key.number())?;
+        let position = self.positions.for_key(key.number())?;
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
             && let Some(numbers) = self.before.get(&old)
@@ -109,15 +115,18 @@ impl FilePositions {
 
     /// Decodes a position. Returns `None` if no file was opened for it.
     pub fn at(position: &TargetPosition<5>) -> Option<ReadPosition> {
-        position.get().map(place).filter(|place| place.file != 0)
+        position
+            .get()
+            .map(from_numbers)
+            .filter(|read_position| read_position.file != 0)
     }
 
     /// Saves the positions of files that are no longer read.
-    pub(super) fn leave(&self, places: Vec<ReadPosition>) {
-        for place in places {
-            let key = xxh64(&place.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
-            match self.positions.of(key) {
-                Ok(position) => position.set(numbers(&place)),
+    pub(super) fn leave(&self, read_positions: Vec<ReadPosition>) {
+        for read_position in read_positions {
+            let key = xxh64(&read_position.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
+            match self.positions.for_key(key) {
+                Ok(position) => position.set(numbers(&read_position)),
                 Err(error) => tracing::error!("failed to save a file position: {error}"),
             }
         }
@@ -138,7 +147,9 @@ impl FilePositions {
     /// Removes all positions and sets the time of the first run, for reuse by another reader.
     pub fn reset(self, first_run: u64) -> Result<(), wal::Error> {
         self.positions.retain(|_, _| false);
-        self.positions.of(FIRST_RUN)?.set([first_run, 0, 0, 0, 0]);
+        self.positions
+            .for_key(FIRST_RUN)?
+            .set([first_run, 0, 0, 0, 0]);
         Ok(())
     }
 
@@ -147,13 +158,13 @@ impl FilePositions {
         if let Some([time, ..]) = self.before.get(&FIRST_RUN) {
             return Ok(*time);
         }
-        self.positions.of(FIRST_RUN)?.set([now, 0, 0, 0, 0]);
+        self.positions.for_key(FIRST_RUN)?.set([now, 0, 0, 0, 0]);
         Ok(now)
     }
 
     /// Returns the time of the last search and replaces it with `now`.
     pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, wal::Error> {
-        let position = self.positions.of(LAST_SEARCH)?;
+        let position = self.positions.for_key(LAST_SEARCH)?;
         let before = position.get().map(|[time, ..]| time);
         position.set([now, 0, 0, 0, 0]);
         Ok(before)

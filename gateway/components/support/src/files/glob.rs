@@ -76,7 +76,7 @@ impl Glob {
         let compile = |pattern: &str| GlobDialect::Doublestar.compile(pattern);
         let regex = compile(pattern)?;
         let mut expansions = Vec::new();
-        for expansion in alternatives(pattern).ok_or_else(invalid)? {
+        for expansion in expand_braces(pattern).ok_or_else(invalid)? {
             let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
                 |step| -> Result<GlobSegment, GlobError> {
                     Ok(match step {
@@ -119,13 +119,14 @@ fn is_special(letter: char) -> bool {
 
 impl DirectoryWalk {
     /// Collects the files under a directory that match `steps`.
-    fn visit(&mut self, folder: &Path, steps: &[GlobSegment]) {
+    fn visit(&mut self, directory: &Path, steps: &[GlobSegment]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
         };
+
         match step {
             GlobSegment::Name(name) => {
-                let path = folder.join(name);
+                let path = directory.join(name);
                 // Only check the last segment: a `stat` per directory would double the cost of the
                 // walk.
                 let kind = if rest.is_empty() {
@@ -136,21 +137,22 @@ impl DirectoryWalk {
                 self.enter(path, kind, rest);
             }
             GlobSegment::Match(regex) => {
-                for entry in self.entries(folder) {
+                for entry in self.entries(directory) {
                     if regex.is_match(&entry.name) {
                         self.enter(entry.path, entry.kind, rest);
                     }
                 }
             }
             GlobSegment::Folders => {
-                let id = fs::metadata(folder).map(|about| (about.dev(), about.ino()));
+                let id = fs::metadata(directory).map(|about| (about.dev(), about.ino()));
                 let Ok(id) = id else { return };
                 if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
                     return;
                 }
+
                 self.above.push(id);
-                self.visit(folder, rest);
-                for entry in self.entries(folder) {
+                self.visit(directory, rest);
+                for entry in self.entries(directory) {
                     if entry.kind == EntryKind::Folder {
                         self.visit(&entry.path, steps);
                     } else if rest.is_empty() {
@@ -173,16 +175,17 @@ impl DirectoryWalk {
         }
     }
 
-    fn entries(&mut self, folder: &Path) -> Vec<DirectoryEntry> {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    fn entries(&mut self, directory: &Path) -> Vec<DirectoryEntry> {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let entries = entries.take(ENTRIES_MAX.saturating_sub(self.seen));
         let named = entries.filter_map(|entry| {
-            let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
+            let name = entry.file_name().into_string().ok()?;
+            let path = entry.path();
             let found = entry.file_type().ok()?;
             let kind = if found.is_symlink() {
                 EntryKind::at(&path)
             } else {
-                EntryKind::of(found)
+                EntryKind::from_file_type(found)
             };
             Some(DirectoryEntry { name, path, kind })
         });
@@ -194,10 +197,10 @@ impl DirectoryWalk {
 
 impl EntryKind {
     fn at(path: &Path) -> Self {
-        fs::metadata(path).map_or(Self::Other, |about| Self::of(about.file_type()))
+        fs::metadata(path).map_or(Self::Other, |about| Self::from_file_type(about.file_type()))
     }
 
-    fn of(found: fs::FileType) -> Self {
+    fn from_file_type(found: fs::FileType) -> Self {
         if found.is_file() {
             Self::File
         } else if found.is_dir() {
@@ -209,9 +212,12 @@ impl EntryKind {
 }
 
 /// Expands braces. Returns `None` if there are too many alternatives.
-fn alternatives(pattern: &str) -> Option<Vec<String>> {
-    let (mut open, mut depth, mut is_escaped) = (None, 0, false);
+fn expand_braces(pattern: &str) -> Option<Vec<String>> {
+    let mut open = None;
+    let mut depth = 0;
+    let mut is_escaped = false;
     let mut cuts = Vec::new();
+
     for (at, letter) in pattern.char_indices() {
         if std::mem::take(&mut is_escaped) {
             continue;
@@ -226,11 +232,12 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
             '}' if depth == 1 => {
                 let open = open?;
                 cuts.push(at);
-                let (before, after) = (&pattern[..open], &pattern[at + 1..]);
+                let before = &pattern[..open];
+                let after = &pattern[at + 1..];
                 let mut start = open + 1;
                 let mut all = Vec::new();
                 for cut in cuts {
-                    all.extend(alternatives(&format!(
+                    all.extend(expand_braces(&format!(
                         "{before}{}{after}",
                         &pattern[start..cut]
                     ))?);
@@ -278,12 +285,13 @@ mod tests {
 
     #[test]
     fn finds_files_but_not_directories() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().to_str().unwrap();
-        fs::create_dir_all(folder.path().join("a/b.log")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().to_str().unwrap();
+        fs::create_dir_all(directory.path().join("a/b.log")).unwrap();
         for file in ["x.log", "a/y.log", "a/b.log/z.log", "a/n.txt"] {
-            fs::write(folder.path().join(file), "").unwrap();
+            fs::write(directory.path().join(file), "").unwrap();
         }
+
         let found = |pattern: &str| -> Vec<String> {
             let files = Glob::new(&format!("{root}/{pattern}")).unwrap().files();
             let name = |path: PathBuf| {
@@ -292,6 +300,7 @@ mod tests {
             };
             files.into_iter().map(name).collect()
         };
+
         assert_eq!(found("*.log"), ["x.log"]);
         assert_eq!(found("**/*.log"), ["a/b.log/z.log", "a/y.log", "x.log"]);
         assert_eq!(found("a/*"), ["a/n.txt", "a/y.log"]);
@@ -308,14 +317,14 @@ mod tests {
         let whole = Glob::new(&whole).unwrap().files();
         assert_eq!(
             whole,
-            ["a/n.txt", "x.log"].map(|name| folder.path().join(name))
+            ["a/n.txt", "x.log"].map(|name| directory.path().join(name))
         );
     }
 
     #[test]
     fn follows_directory_symlinks_without_cycles() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path();
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
         fs::create_dir_all(root.join("shop/v1/log")).unwrap();
         fs::write(root.join("shop/v1/log/app.log"), "").unwrap();
         std::os::unix::fs::symlink("v1", root.join("shop/current")).unwrap();

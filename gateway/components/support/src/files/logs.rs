@@ -94,7 +94,7 @@ impl<S: TailSource> TailedFiles<S> {
         self.last_search = self
             .source
             .work()
-            .places
+            .positions
             .last_search(clock::nanoseconds())?;
         self.old_before = Some(match (self.old_before, self.last_search) {
             (None, Some(since)) => since.min(new_since()),
@@ -110,7 +110,7 @@ impl<S: TailSource> TailedFiles<S> {
         }
         left.into_iter().for_each(|tail| self.leave(tail));
         self.begin().await?;
-        self.source.work().places.forget(self.wanted.keys());
+        self.source.work().positions.forget(self.wanted.keys());
         Ok(())
     }
 
@@ -124,6 +124,7 @@ impl<S: TailSource> TailedFiles<S> {
                 sets.push(labels);
             }
         }
+
         let mut wanted = BTreeMap::new();
         for (path, mut sets) in sets {
             let key = |rank| TailerKey {
@@ -140,6 +141,7 @@ impl<S: TailSource> TailedFiles<S> {
                 wanted.extend(free.map(|key| (key, labels)));
             }
         }
+
         if wanted.len() > LOGS_MAX {
             tracing::error!(
                 limit = LOGS_MAX,
@@ -158,9 +160,10 @@ impl<S: TailSource> TailedFiles<S> {
         let new = new.filter(|(key, _)| is_new(key));
         let new: Vec<(TailerKey, Labels)> =
             new.map(|(key, set)| (key.clone(), set.clone())).collect();
-        let mut logs = Vec::new();
+
+        let mut files = Vec::new();
         for (key, labels) in new {
-            let position = match self.source.work().places.of(&key, &labels) {
+            let position = match self.source.work().positions.for_file(&key, &labels) {
                 Ok(position) => position,
                 Err(error) => {
                     let path = &key.path;
@@ -180,26 +183,31 @@ impl<S: TailSource> TailedFiles<S> {
                 self.skipped.insert(key);
                 continue;
             };
+
             let rank = key.rank as usize;
             while self.known.len() <= rank {
-                self.known
-                    .push(Arc::new(FileRegistry::new(self.source.work().places.all())));
+                self.known.push(Arc::new(FileRegistry::new(
+                    self.source.work().positions.all(),
+                )));
             }
             let lines = self.source.lines(&key.path, &labels, position);
             self.running.insert(key.clone(), labels);
-            logs.push((key, self.known[rank].clone(), start, lines));
+            files.push((key, self.known[rank].clone(), start, lines));
         }
-        if logs.is_empty() {
+
+        if files.is_empty() {
             return Ok(());
         }
         // Tailers with a saved position claim their files first.
-        logs.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
+        files.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
+
         let source = self.source.clone();
         let open = move || {
-            let tails = logs.into_iter().map(|(key, known, start, lines)| {
-                let (disk, options) = (Arc::new(HostFileSystem), source.options(&key.path));
-                let log = Tailer::new(disk, known, options, key.path.as_ref(), start);
-                TailedFile::new(key, log, lines)
+            let tails = files.into_iter().map(|(key, known, start, lines)| {
+                let disk = Arc::new(HostFileSystem);
+                let options = source.options(&key.path);
+                let tailer = Tailer::new(disk, known, options, key.path.as_ref(), start);
+                TailedFile::new(key, tailer, lines)
             });
             // A rotated file belongs to its original tailer, so create all tailers before opening
             // any file.
@@ -207,10 +215,11 @@ impl<S: TailSource> TailedFiles<S> {
             for tail in &mut tails {
                 tail.prepare();
                 tail.poll(clock::nanoseconds());
-                tail.save_position(&source.work().places);
+                tail.save_position(&source.work().positions);
             }
             tails
         };
+
         let opened = tokio::task::spawn_blocking(open).await;
         let opened = opened.context("failed to open files")?;
         opened.into_iter().for_each(|tail| self.sort(tail));
@@ -223,10 +232,10 @@ impl<S: TailSource> TailedFiles<S> {
         &self,
         key: &TailerKey,
         labels: &Labels,
-        place: Option<tail::ReadPosition>,
+        position: Option<tail::ReadPosition>,
     ) -> Option<TailStart> {
-        if let Some(place) = place {
-            return Some(TailStart::At(place));
+        if let Some(position) = position {
+            return Some(TailStart::At(position));
         }
         match (self.source.first(&key.path, labels), self.last_search) {
             (StartPosition::Never, _) => None,
@@ -325,7 +334,8 @@ impl<S: TailSource> TailedFiles<S> {
         let is_over = !self.wanted.contains_key(&tail.key);
         let source = self.source.clone();
         self.reading.spawn(async move {
-            let (key, work) = (tail.key.clone(), source.work());
+            let key = tail.key.clone();
+            let work = source.work();
             if let Ok(_turn) = work.turns.acquire().await {
                 tail.leave(work, is_over).await;
             }
@@ -358,7 +368,12 @@ impl<S: TailSource> TailedFiles<S> {
     #[boxed]
     pub async fn end(mut self) {
         self.reading.shutdown().await;
-        if let Err(error) = self.source.work().places.last_search(clock::nanoseconds()) {
+        if let Err(error) = self
+            .source
+            .work()
+            .positions
+            .last_search(clock::nanoseconds())
+        {
             tracing::error!("failed to save the time of the last file search: {error}");
         }
 

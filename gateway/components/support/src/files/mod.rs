@@ -102,12 +102,12 @@ pub trait LineForwarder: Send + 'static {
     fn grown(&mut self, _bytes: u64) {}
 
     /// Reports that everything up to the end of the file has been forwarded.
-    fn reached_end(&mut self, _place: &ReadPosition, _bytes: u64) {}
+    fn reached_end(&mut self, _position: &ReadPosition, _bytes: u64) {}
 }
 
 /// The state shared by all files of a component.
 pub struct TailContext {
-    pub places: FilePositions,
+    pub positions: FilePositions,
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
@@ -115,9 +115,9 @@ pub struct TailContext {
 }
 
 impl TailContext {
-    pub fn new(places: FilePositions, pauses: [Duration; 2]) -> Self {
+    pub fn new(positions: FilePositions, pauses: [Duration; 2]) -> Self {
         Self {
-            places,
+            positions,
             pauses,
             turns: Semaphore::new(TURNS),
             reads: Semaphore::new(READS),

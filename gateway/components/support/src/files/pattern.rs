@@ -61,7 +61,7 @@ impl LabeledPattern {
         if path.is_file() {
             files.push(path);
         }
-        let kept = files.into_iter().filter_map(|file| {
+        let targets = files.into_iter().filter_map(|file| {
             let path = std::path::absolute(&file).ok()?;
             let name = path.to_str()?;
             if self
@@ -72,18 +72,18 @@ impl LabeledPattern {
                 return None;
             }
             // Avoid a `stat` per file unless it is needed.
-            if !ignore_older_than.is_zero() && age(&path)? > ignore_older_than {
+            if !ignore_older_than.is_zero() && file_age(&path)? > ignore_older_than {
                 return None;
             }
             let labels = self.target.iter().chain([("__path__", name)]);
             Some(Target::new(labels))
         });
-        kept.collect()
+        targets.collect()
     }
 }
 
 /// Time since the file was last modified.
-fn age(path: &Path) -> Option<Duration> {
+fn file_age(path: &Path) -> Option<Duration> {
     let modified = std::fs::metadata(path).ok()?.modified().ok()?;
     Some(
         SystemTime::now()
@@ -98,10 +98,10 @@ mod tests {
 
     #[test]
     fn targets_inherit_pattern_labels() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().to_str().unwrap().to_owned();
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().to_str().unwrap().to_owned();
         for file in ["a.log", "b.log", "skip.log"] {
-            std::fs::write(folder.path().join(file), "").unwrap();
+            std::fs::write(directory.path().join(file), "").unwrap();
         }
         let target = Target::new([
             ("__path__", format!("{root}/*.log")),

@@ -22,7 +22,7 @@ const LINES_AT_ONCE: usize = 4096;
 pub(super) struct TailedFile<L> {
     pub(super) key: TailerKey,
     /// `None` while a blocking read is in progress.
-    log: Option<Tailer<HostFileSystem>>,
+    tailer: Option<Tailer<HostFileSystem>>,
     /// Lines that the tailer has returned and `lines` has not received yet.
     unprocessed: std::vec::IntoIter<TailedLine>,
     lines: L,
@@ -32,10 +32,10 @@ pub(super) struct TailedFile<L> {
 }
 
 impl<L: LineForwarder> TailedFile<L> {
-    pub(super) fn new(key: TailerKey, log: Tailer<HostFileSystem>, lines: L) -> Self {
+    pub(super) fn new(key: TailerKey, tailer: Tailer<HostFileSystem>, lines: L) -> Self {
         Self {
             key,
-            log: Some(log),
+            tailer: Some(tailer),
             unprocessed: Vec::new().into_iter(),
             lines,
             news: Instant::now(),
@@ -50,9 +50,9 @@ impl<L: LineForwarder> TailedFile<L> {
 
     /// Checks for new data. Blocks.
     pub(super) fn poll(&mut self, now: u64) {
-        let has_news = self.log.as_mut().is_some_and(|log| {
-            let has_news = log.poll(now);
-            log_error(log);
+        let has_news = self.tailer.as_mut().is_some_and(|tailer| {
+            let has_news = tailer.poll(now);
+            log_error(tailer);
             has_news
         });
         if has_news {
@@ -70,24 +70,26 @@ impl<L: LineForwarder> TailedFile<L> {
     pub(super) async fn work(&mut self, work: &TailContext) {
         self.read_all(work).await;
         self.lines.forward(false).await;
-        self.save_position(&work.places);
-        let log = self.log.as_ref().filter(|_| self.lines.is_empty());
-        if let Some((place, bytes)) = log.and_then(|log| Some((log.place()?, log.size()))) {
-            self.lines.reached_end(&place, bytes);
+        self.save_position(&work.positions);
+        let tailer = self.tailer.as_ref().filter(|_| self.lines.is_empty());
+        if let Some((position, bytes)) =
+            tailer.and_then(|tailer| Some((tailer.place()?, tailer.size())))
+        {
+            self.lines.reached_end(&position, bytes);
         }
     }
 
     /// Reads and forwards all remaining data before closing. If `is_over`, an unterminated last
     /// line is included.
     pub(super) async fn leave(mut self, work: &TailContext, is_over: bool) {
-        if let Some(log) = &mut self.log {
-            log.finish();
+        if let Some(tailer) = &mut self.tailer {
+            tailer.finish();
         }
         self.read_all(work).await;
-        let rest = self.log.as_mut().map(|log| log.leave(is_over));
+        let rest = self.tailer.as_mut().map(|tailer| tailer.leave(is_over));
         self.lines.add(rest.unwrap_or_default());
         self.lines.forward(is_over).await;
-        self.save_position(&work.places);
+        self.save_position(&work.positions);
     }
 
     async fn read_all(&mut self, work: &TailContext) {
@@ -103,24 +105,24 @@ impl<L: LineForwarder> TailedFile<L> {
             self.lines.add(lines);
             // Save progress as we go, because catching up may span many rotated files.
             if self.lines.forward_full().await {
-                self.save_position(&work.places);
+                self.save_position(&work.positions);
             }
         }
     }
 
     async fn read(&mut self, work: &TailContext) -> Vec<TailedLine> {
-        let (Some(mut log), Ok(_turn)) = (self.log.take(), work.reads.acquire().await) else {
+        let (Some(mut tailer), Ok(_turn)) = (self.tailer.take(), work.reads.acquire().await) else {
             return Vec::new();
         };
         let read = tokio::task::spawn_blocking(move || {
-            let lines = log.read(clock::nanoseconds());
-            log_error(&mut log);
-            (log, lines)
+            let lines = tailer.read(clock::nanoseconds());
+            log_error(&mut tailer);
+            (tailer, lines)
         });
         match read.await {
-            Ok((log, lines)) => {
-                self.lines.grown(log.size());
-                self.log = Some(log);
+            Ok((tailer, lines)) => {
+                self.lines.grown(tailer.size());
+                self.tailer = Some(tailer);
                 lines
             }
             Err(error) => {
@@ -132,20 +134,20 @@ impl<L: LineForwarder> TailedFile<L> {
 
     /// Saves positions that no line carries: the start of a new file, the end of skipped content,
     /// and the offsets of rotated files.
-    pub(super) fn save_position(&mut self, places: &FilePositions) {
+    pub(super) fn save_position(&mut self, positions: &FilePositions) {
         let is_forwarded = self.lines.is_empty() && self.unprocessed.as_slice().is_empty();
-        let Some(log) = self.log.as_mut().filter(|_| is_forwarded) else {
+        let Some(tailer) = self.tailer.as_mut().filter(|_| is_forwarded) else {
             return;
         };
-        if let Some(place) = log.place() {
-            self.lines.position().set(numbers(&place));
+        if let Some(position) = tailer.place() {
+            self.lines.position().set(numbers(&position));
         }
-        places.leave(log.take_left());
+        positions.leave(tailer.take_left());
     }
 }
 
-fn log_error(log: &mut Tailer<HostFileSystem>) {
-    for notice in log.take_notices() {
+fn log_error(tailer: &mut Tailer<HostFileSystem>) {
+    for notice in tailer.take_notices() {
         tracing::warn!("{notice}");
     }
 }

@@ -52,7 +52,8 @@ impl GlobSearch {
         if self.search.is_none() {
             sleep_until(self.next).await;
         }
-        let (patterns, age) = (self.patterns.clone(), self.ignore_older_than);
+        let patterns = self.patterns.clone();
+        let age = self.ignore_older_than;
         let begin = || {
             let find = move || LabeledPattern::find(&patterns, age);
             (Instant::now(), tokio::task::spawn_blocking(find))

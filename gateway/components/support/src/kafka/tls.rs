@@ -112,10 +112,11 @@ impl KafkaTls {
         let settings = self.tls.settings();
         let verifies_chain = !self.tls.skips_verification();
         let trusts_system = settings.ca.is_none() || settings.system_ca;
+
         let mut ca_pem = String::new();
         let mut anchors = None;
         if verifies_chain {
-            ca_pem = read(settings.ca.as_ref())?;
+            ca_pem = read_pem(settings.ca.as_ref())?;
             if !ca_pem.is_empty() {
                 anchors = write_anchors(&ca_pem)
                     .inspect_err(|error| {
@@ -127,6 +128,7 @@ impl KafkaTls {
                 ca_pem.extend(system_certificates());
             }
         }
+
         let suites = settings.cipher_suites.iter().map(String::as_str);
         let suites: Vec<_> = suites
             .filter(|name| {
@@ -136,11 +138,12 @@ impl KafkaTls {
             .collect();
         let curves = settings.curves.iter().filter(|name| *name != "P521");
         let curves: Vec<_> = curves.map(|name| name.replace('P', "P-")).collect();
+
         Ok(TlsOptions {
             ca_pem,
             anchors,
-            certificate_pem: read(settings.certificate.as_ref())?,
-            key_pem: read(settings.key.as_ref())?,
+            certificate_pem: read_pem(settings.certificate.as_ref())?,
+            key_pem: read_pem(settings.key.as_ref())?,
             cipher_suites: if suites.is_empty() {
                 SECURE_SUITES.to_owned()
             } else {
@@ -153,7 +156,7 @@ impl KafkaTls {
 }
 
 /// Reads PEM text without empty lines, which OpenSSL rejects.
-fn read(source: Option<&PemSource>) -> Result<String, PemError> {
+fn read_pem(source: Option<&PemSource>) -> Result<String, PemError> {
     let text = source.map(PemSource::read).transpose()?.unwrap_or_default();
     Ok(text
         .lines()

@@ -174,10 +174,12 @@ pub async fn follow<W: Scraper>(
         tasks: JoinSet::new(),
         leaving: JoinSet::new(),
     };
+
     let plan = plans.borrow_and_update().clone();
     let mut gone = loops.apply_plan(plan).await;
     gone.extend(loops.left_over());
     loops.common.end(gone, &stop).await;
+
     loop {
         let gone = tokio::select! {
             biased;
@@ -192,6 +194,7 @@ pub async fn follow<W: Scraper>(
         };
         loops.common.end(gone, &stop).await;
     }
+
     while let Some(ended) = loops.tasks.join_next().await {
         if let Some((hash, memory)) = loops.ended(ended) {
             loops.keep(hash, memory);
@@ -309,18 +312,20 @@ impl<W: Scraper> ScrapeLoops<W> {
 
     fn start(&mut self, hash: u64) -> Option<W::Memory> {
         let PlannedTarget { target, work, .. } = self.wanted.get(&hash)?;
-        let left = self.pool.with(|memories| memories.remove(&hash));
-        let (memory, gone) = work.begin(target, left);
-        let watched = ScrapeLoop {
+        let previous = self.pool.with(|memories| memories.remove(&hash));
+        let (memory, gone) = work.begin(target, previous);
+        let scrape_loop = ScrapeLoop {
             ctx: self.ctx.clone(),
             work: work.clone(),
             load_meter: self.workload.load_meter(target.key(self.ctx.id())),
             target: target.clone(),
             statuses: self.statuses.clone(),
             hash,
-            place: hash ^ self.seed,
+            offset_seed: hash ^ self.seed,
         };
-        let (stop, released) = (self.stop.clone(), CancellationToken::new());
+
+        let stop = self.stop.clone();
+        let released = CancellationToken::new();
         let running = RunningTarget {
             target: target.clone(),
             work: work.clone(),
@@ -328,12 +333,13 @@ impl<W: Scraper> ScrapeLoops<W> {
             lease: None,
         };
         self.running.insert(hash, running);
+
         let agreed = self.share.agreed();
         self.tasks.spawn(async move {
-            let result = catch_panic(watched.follow(memory, agreed, &stop, &released)).await;
+            let result = catch_panic(scrape_loop.follow(memory, agreed, &stop, &released)).await;
             (
                 hash,
-                result.unwrap_or_else(|error| watched.recover_from_panic(&error)),
+                result.unwrap_or_else(|error| scrape_loop.recover_from_panic(&error)),
             )
         });
         gone
@@ -394,7 +400,7 @@ struct ScrapeLoop<W> {
     target: ResolvedTarget,
     hash: u64,
     /// The hash that determines the offset in the interval.
-    place: u64,
+    offset_seed: u64,
 }
 
 impl<W: Scraper> ScrapeLoop<W> {
@@ -415,6 +421,7 @@ impl<W: Scraper> ScrapeLoop<W> {
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
         let mut agreed = Some(Box::pin(agreed));
+
         loop {
             let due = async {
                 timer.tick().await;
@@ -433,15 +440,18 @@ impl<W: Scraper> ScrapeLoop<W> {
                 }
                 () = due => {}
             }
+
             self.work.inherit(self.hash, &mut memory).await;
-            let time = aligned(clock::milliseconds(), base, interval);
-            let (at, started) = (SystemTime::now(), Instant::now());
+            let time = align_timestamp(clock::milliseconds(), base, interval);
+            let at = SystemTime::now();
+            let started = Instant::now();
             let work = self.work.scrape(&self.target, &mut memory, time);
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => return memory,
                 result = work => result,
             };
+
             let id = self.ctx.id();
             match &result {
                 Ok(()) if !was_up => {
@@ -453,12 +463,11 @@ impl<W: Scraper> ScrapeLoop<W> {
                 _ => {}
             }
             was_up = result.is_ok();
-            let (took, error) = (
-                started.elapsed(),
-                result.err().map(|error| error.to_string()),
-            );
+            let took = started.elapsed();
+            let error = result.err().map(|error| error.to_string());
             self.statuses
                 .record(self.hash, LastScrape { at, took, error });
+
             if interval >= SLICE * SLICES_MIN {
                 tokio::select! {
                     () = stop.cancelled() => {}
@@ -489,8 +498,8 @@ impl<W: Scraper> ScrapeLoop<W> {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let place = u128::from(self.place) % interval;
-        let wait = (interval - now.as_nanos() % interval + place) % interval;
+        let phase = u128::from(self.offset_seed) % interval;
+        let wait = (interval - now.as_nanos() % interval + phase) % interval;
         Duration::from_nanos(u64::try_from(wait).unwrap_or_default())
     }
 }
@@ -503,7 +512,7 @@ fn end_of_slice() -> Duration {
 }
 
 /// Returns the timestamp for a scrape at `now`: the scheduled time if it is close enough.
-fn aligned(now: i64, base: i64, interval: Duration) -> i64 {
+fn align_timestamp(now: i64, base: i64, interval: Duration) -> i64 {
     let interval = (interval.as_millis() as i64).max(1);
     let steps = (now - base + interval / 2).div_euclid(interval);
     let due = base + steps * interval;
@@ -590,8 +599,8 @@ mod tests {
             (31_002, 31_000),
             (999, 1000),
         ] {
-            assert_eq!(aligned(now, 1000, interval), expected, "{now}");
+            assert_eq!(align_timestamp(now, 1000, interval), expected, "{now}");
         }
-        assert_eq!(aligned(1051, 1000, Duration::from_millis(50)), 1051);
+        assert_eq!(align_timestamp(1051, 1000, Duration::from_millis(50)), 1051);
     }
 }

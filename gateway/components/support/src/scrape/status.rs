@@ -95,11 +95,11 @@ impl TargetStatuses {
             let hash = target.hash();
             match known.elsewhere.get(&hash) {
                 Some(node) => {
-                    let mut shown = describe(target, job, None);
+                    let mut shown = describe_target(target, job, None);
                     shown.insert("node", Value::from(&**node));
                     shown
                 }
-                None => describe(target, job, known.last.get(&hash)),
+                None => describe_target(target, job, known.last.get(&hash)),
             }
         });
         shown.map(|target| ("target", target)).collect()
@@ -107,12 +107,12 @@ impl TargetStatuses {
 }
 
 /// Formats an optional time as RFC 3339.
-pub fn moment(at: Option<SystemTime>) -> String {
+pub fn format_time(at: Option<SystemTime>) -> String {
     let at = at.map(|at| humantime::format_rfc3339_nanos(at).to_string());
     at.unwrap_or_else(|| NEVER.to_owned())
 }
 
-fn describe(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Object {
+fn describe_target(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Object {
     let labels = target.labels.iter();
     let labels = labels.map(|(name, value)| (name.clone(), Value::from(&**value)));
     let health = match last {
@@ -128,7 +128,7 @@ fn describe(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Ob
     if let Some(error) = last.and_then(|last| last.error.as_deref()) {
         shown.insert("last_error", Value::from(error));
     }
-    let at = moment(last.map(|last| last.at));
+    let at = format_time(last.map(|last| last.at));
     shown.insert("last_scrape", Value::from(at));
     if let Some(last) = last {
         let took = Value::from(format_duration(last.took));

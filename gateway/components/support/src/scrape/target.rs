@@ -95,10 +95,11 @@ impl ResolvedTarget {
 }
 
 /// Splits results into deduplicated targets and errors.
-pub fn sort(
+pub fn partition_resolved(
     resolved: impl Iterator<Item = Result<ResolvedTarget, ComponentError>>,
 ) -> (Vec<ResolvedTarget>, Vec<String>) {
-    let (mut targets, mut faults) = (Vec::new(), Vec::new());
+    let mut targets = Vec::new();
+    let mut faults = Vec::new();
     let mut seen = HashSet::new();
     for target in resolved {
         match target {
@@ -111,7 +112,7 @@ pub fn sort(
 }
 
 /// Returns a label's value unless it is missing or empty.
-pub fn given<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
+pub fn non_empty_label<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
     target.get(name).filter(|value| !value.is_empty())
 }
 
@@ -119,9 +120,9 @@ pub fn given<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
 ///
 /// # Errors
 /// Fails if it is missing or contains a scheme or path.
-pub fn address(target: &Target) -> Result<&str, TargetError> {
-    let address =
-        given(target, "__address__").ok_or_else(|| TargetError::NoAddress(target.clone()))?;
+pub fn target_address(target: &Target) -> Result<&str, TargetError> {
+    let address = non_empty_label(target, "__address__")
+        .ok_or_else(|| TargetError::NoAddress(target.clone()))?;
     if address.contains('/') {
         Err(TargetError::AddressHasPath(address.to_owned()))
     } else {
@@ -133,7 +134,7 @@ pub fn address(target: &Target) -> Result<&str, TargetError> {
 ///
 /// # Errors
 /// Fails unless the result is a valid HTTP or HTTPS URL.
-pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, TargetError> {
+pub fn build_url(scheme: &str, address: &str, path: &str) -> Result<Uri, TargetError> {
     let slash = if path.starts_with('/') { "" } else { "/" };
     let url = format!("{scheme}://{address}{slash}{path}");
     let url: Uri = url.parse().map_err(|source| TargetError::InvalidUrl {
@@ -149,7 +150,7 @@ pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, TargetError> 
 }
 
 /// Converts labels to their owned form.
-pub fn owned(labels: BTreeMap<&str, &str>) -> Arc<[(String, String)]> {
+pub fn owned_labels(labels: BTreeMap<&str, &str>) -> Arc<[(String, String)]> {
     let labels = labels.into_iter();
     labels
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -158,7 +159,7 @@ pub fn owned(labels: BTreeMap<&str, &str>) -> Arc<[(String, String)]> {
 
 /// Builds a query string, including the `?`. A `__param_<name>` label replaces that parameter's
 /// first value.
-pub fn query(mut params: BTreeMap<String, Vec<String>>, target: &Target) -> String {
+pub fn build_query(mut params: BTreeMap<String, Vec<String>>, target: &Target) -> String {
     for (name, value) in target.iter() {
         if let Some(name) = name.strip_prefix("__param_") {
             let values = params.entry(name.to_owned()).or_default();

@@ -102,8 +102,8 @@ impl PeerHandler for HandoffInbox {
         peer_request: PeerRequest,
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_> {
-        let kept = self.0.keep(peer_request.body, reservation);
-        Box::pin(async move { kept.map(|()| PeerAck::default()) })
+        let stored = self.0.keep(peer_request.body, reservation);
+        Box::pin(async move { stored.map(|()| PeerAck::default()) })
     }
 }
 

@@ -54,7 +54,8 @@ pub enum HandoffOutcome {
 
 impl LocalShard {
     pub fn new(ctx: &ComponentContext, clustering: Option<&ClusteringBlock>) -> Self {
-        let (tier, component) = (ctx.services().cluster(), ctx.id().clone());
+        let tier = ctx.services().cluster();
+        let component = ctx.id().clone();
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
         Self {
             component,

@@ -30,7 +30,8 @@ pub fn read_more(
     buffer: &mut Vec<u8>,
     bytes_max: usize,
 ) -> bool {
-    let (mut counted, mut lines) = (0, 0);
+    let mut counted = 0;
+    let mut lines = 0;
     while buffer.len() < bytes_max {
         lines += buffer[counted..]
             .iter()

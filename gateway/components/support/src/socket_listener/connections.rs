@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LineProtocol, PARSED_GROWTH, StreamParser,
     available::{self, read_more},
-    forward,
+    forward_batch,
     memory::ListenerMemory,
 };
 
@@ -40,20 +40,20 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many more reads are made after the listener stops, so that buffered data is not lost.
 const LAST_READS: usize = 8;
 
-pub(super) async fn listen<S: LineProtocol>(
+pub(super) async fn accept_connections<S: LineProtocol>(
     service: Arc<S>,
     socket: Listener,
     max_connections: u32,
     stop: CancellationToken,
 ) {
-    let memory = Arc::new(ListenerMemory::new(&service.way().memory));
+    let memory = Arc::new(ListenerMemory::new(&service.context().memory));
     let serve = |stream, activity, stop| {
-        connection(service.clone(), memory.clone(), stream, activity, stop)
+        serve_connection(service.clone(), memory.clone(), stream, activity, stop)
     };
     accept_evicting(socket, connection_limit(max_connections), stop, serve).await;
 }
 
-async fn connection<S: LineProtocol>(
+async fn serve_connection<S: LineProtocol>(
     service: Arc<S>,
     memory: Arc<ListenerMemory>,
     stream: AcceptedStream,
@@ -61,13 +61,13 @@ async fn connection<S: LineProtocol>(
     stop: CancellationToken,
 ) {
     let reader = service.connection(stream.ends()).await;
-    match service.way().encryption.current() {
-        None => receive(&*service, &memory, stream, reader, &activity, &stop).await,
+    match service.context().encryption.current() {
+        None => read_messages(&*service, &memory, stream, reader, &activity, &stop).await,
         Some(tls) => {
             let handshake = tls.accept(stream);
             match timeout(HEADER_TIMEOUT, handshake).await {
                 Ok(Ok(stream)) => {
-                    receive(&*service, &memory, stream, reader, &activity, &stop).await
+                    read_messages(&*service, &memory, stream, reader, &activity, &stop).await
                 }
                 Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                 Err(_) => {}
@@ -78,7 +78,7 @@ async fn connection<S: LineProtocol>(
 
 /// Reads lines until the connection ends. The next read starts only after the previous lines are
 /// durable.
-async fn receive<S: LineProtocol>(
+async fn read_messages<S: LineProtocol>(
     service: &S,
     shared: &ListenerMemory,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -104,9 +104,10 @@ async fn receive<S: LineProtocol>(
             tokio::select! {
                 biased;
                 read = read => Some(read),
-                () = stalled(shared), if incomplete.is_charged() => None,
+                () = wait_until_stalled(shared), if incomplete.is_charged() => None,
             }
         };
+
         let (mut ends, has_more) = tokio::select! {
             biased;
             read = read => match read {
@@ -114,40 +115,45 @@ async fn receive<S: LineProtocol>(
                 Some(Err(_)) if is_late => (false, false),
                 Some(_) => (true, false),
                 None => {
-                    service.way().outlet.refused("memory", 1);
+                    service.context().output.refused("memory", 1);
                     (true, false)
                 }
             },
             () = stop.cancelled() => (true, false),
         };
+
         let _busy = activity.begin();
         last_reads += usize::from(stop.is_cancelled());
         ends |= last_reads > LAST_READS;
+
         // Read a full batch only if the memory budget allows it. Incomplete messages can take half
         // of it, and the pipeline needs the rest to forward any batch.
-        let memory = &service.way().memory;
+        let memory = &service.context().memory;
         let reservation = memory.reserve((BATCH_BYTES * PARSED_GROWTH) as u64).ok();
         let reservation = reservation.filter(|_| memory.used() <= memory.limit() / 3);
         if reservation.is_some() && has_more && !ends {
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }
+
         let permit = shared.start_batch(reader.parsed_bytes());
         let permit = stop.run_until_cancelled(permit).await;
         reader.read(has_more && !ends, ends);
-        shrink(reader.buffer());
+        shrink_buffer(reader.buffer());
         // The pipeline may need the memory of the messages that are now complete.
         incomplete.shrink_to(reader.incomplete_bytes());
-        let outlet = &service.way().outlet;
-        let is_durable = forward(service, outlet, reader.take(), reservation, stop).await;
+
+        let output = &service.context().output;
+        let is_durable = forward_batch(service, output, reader.take(), reservation, stop).await;
         drop(permit);
         if is_durable {
-            let answer = reader.respond();
-            let heard = timeout(ANSWER_TIMEOUT, stream.write_all(&answer)).await;
-            ends |= !matches!(heard, Ok(Ok(())));
+            let response = reader.respond();
+            let written = timeout(ANSWER_TIMEOUT, stream.write_all(&response)).await;
+            ends |= !matches!(written, Ok(Ok(())));
         } else {
             // Closing makes the sender retry, and keeps these acknowledgements from being sent later.
             ends |= !reader.respond().is_empty();
         }
+
         if ends || reader.is_lost() {
             return;
         }
@@ -155,7 +161,7 @@ async fn receive<S: LineProtocol>(
 }
 
 /// Completes when a sender has paused for too long to keep its memory.
-async fn stalled(memory: &ListenerMemory) {
+async fn wait_until_stalled(memory: &ListenerMemory) {
     sleep(STALL_TIMEOUT).await;
     while !memory.is_scarce() {
         sleep(STALL_TIMEOUT).await;
@@ -164,7 +170,7 @@ async fn stalled(memory: &ListenerMemory) {
 
 /// Frees the space of a parsed batch, which would otherwise stay with an idle connection. A buffer
 /// that is still growing has at most four times its length.
-fn shrink(buffer: &mut Vec<u8>) {
+fn shrink_buffer(buffer: &mut Vec<u8>) {
     if buffer.capacity() > 4 * buffer.len().max(1024) {
         buffer.shrink_to_fit();
     }

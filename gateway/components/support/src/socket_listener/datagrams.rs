@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{DatagramParser, LineProtocol, forward};
+use super::{DatagramParser, LineProtocol, forward_batch};
 use crate::source_output::SourceOutput;
 
 /// The most lines that are forwarded in one batch.
@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Backoff after a failed receive.
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn listen<S: LineProtocol>(
+pub(super) async fn receive_datagrams<S: LineProtocol>(
     service: &S,
     mut datagrams: impl DatagramParser,
     socket: &Listener,
@@ -38,16 +38,18 @@ pub(super) async fn listen<S: LineProtocol>(
     };
     let mut buffer = vec![0; datagrams.bytes_max()];
     let mut lost = KernelDropCounter::new(socket);
-    let outlet = &service.way().outlet.without_backpressure();
-    let waiting_bytes_max = BATCH_BYTES.max(service.way().memory.limit() as usize / 32);
-    let (mut bytes, mut charge) = (0, outlet.buffer_charge());
+    let output = &service.context().output.without_backpressure();
+    let waiting_bytes_max = BATCH_BYTES.max(service.context().memory.limit() as usize / 32);
+    let mut bytes = 0;
+    let mut charge = output.buffer_charge();
+
     loop {
         let is_last = stop.is_cancelled();
         if datagrams.is_empty() && !is_last {
             tokio::select! {
                 received = socket.recv_from(&mut buffer) => receive_batch(&mut datagrams, received, &buffer).await,
                 () = stop.cancelled() => {}
-                () = lost.count(outlet) => {}
+                () = lost.count(output) => {}
             }
         }
         while datagrams.len() < BATCH_LINES
@@ -57,10 +59,11 @@ pub(super) async fn listen<S: LineProtocol>(
             bytes += received.0;
             receive_batch(&mut datagrams, Ok(received), &buffer).await;
         }
+
         charge.set(PARSED_FACTOR * bytes);
         let forwarding = std::mem::take(&mut bytes);
         let taken = datagrams.take();
-        let mut written = pin!(forward(service, outlet, taken, None, stop));
+        let mut written = pin!(forward_batch(service, output, taken, None, stop));
         loop {
             let has_room = datagrams.len() < datagrams.waiting_max()
                 && bytes < waiting_bytes_max
@@ -72,9 +75,10 @@ pub(super) async fn listen<S: LineProtocol>(
                     bytes += received.as_ref().map_or(0, |(length, _)| *length);
                     receive_batch(&mut datagrams, received, &buffer).await;
                 }
-                () = lost.count(outlet) => {}
+                () = lost.count(output) => {}
             }
         }
+
         charge.set(PARSED_FACTOR * bytes);
         if is_last {
             return;
@@ -115,27 +119,27 @@ impl KernelDropCounter {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            known: socket.as_deref().and_then(lost).unwrap_or_default(),
+            known: socket.as_deref().and_then(kernel_drops).unwrap_or_default(),
             socket,
             look,
         }
     }
 
     /// Waits for the next check, and counts the datagrams dropped since the previous one.
-    async fn count(&mut self, outlet: &SourceOutput) {
+    async fn count(&mut self, output: &SourceOutput) {
         self.look.tick().await;
-        if let Some(lost) = self.socket.as_deref().and_then(lost) {
+        if let Some(lost) = self.socket.as_deref().and_then(kernel_drops) {
             let new = lost.saturating_sub(self.known);
             self.known = lost;
             if new > 0 {
-                outlet.refused("no_room", new);
+                output.refused("no_room", new);
             }
         }
     }
 }
 
 /// The number of datagrams that Linux has dropped on a socket since it was opened.
-fn lost(socket: &str) -> Option<u64> {
+fn kernel_drops(socket: &str) -> Option<u64> {
     let tables = ["/proc/self/net/udp", "/proc/self/net/udp6"];
     let tables = tables
         .iter()
@@ -175,6 +179,6 @@ mod tests {
         for _ in 0..10_000 {
             sender.send_to(&[0; 1000], to).await.unwrap();
         }
-        assert!(lost(known.socket.as_deref().unwrap()).unwrap() > 0);
+        assert!(kernel_drops(known.socket.as_deref().unwrap()).unwrap() > 0);
     }
 }

@@ -75,7 +75,8 @@ impl ListenerMemory {
 impl IncompleteMessage<'_> {
     /// Waits until `bytes` are reserved.
     pub(super) async fn grow_to(&mut self, bytes: usize) {
-        let (shared, bytes) = (self.shared, bytes.saturating_sub(FREE_BYTES) as u64);
+        let shared = self.shared;
+        let bytes = bytes.saturating_sub(FREE_BYTES) as u64;
         let grow = |reservation: &mut MemoryReservation| {
             let missing = bytes.saturating_sub(reservation.bytes());
             missing == 0 || reservation.grow(missing).is_ok()

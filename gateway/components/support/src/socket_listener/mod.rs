@@ -34,7 +34,7 @@ pub trait LineProtocol: Send + Sync + 'static {
     type Reader: StreamParser;
 
     /// The state that all connections of the listener share.
-    fn way(&self) -> &ListenerContext;
+    fn context(&self) -> &ListenerContext;
 
     /// Creates the parser for a new connection. `ends` holds the remote and the local address.
     fn connection(
@@ -116,7 +116,7 @@ pub trait DatagramParser: Send {
 pub struct ListenerContext {
     pub encryption: ServerTlsHandle,
     pub memory: MemoryBudget,
-    pub outlet: SourceOutput,
+    pub output: SourceOutput,
 }
 
 /// Serves connections until `stop` is cancelled.
@@ -126,7 +126,7 @@ pub async fn serve<S: LineProtocol>(
     max_connections: u32,
     stop: CancellationToken,
 ) {
-    connections::listen(service, socket, max_connections, stop).await;
+    connections::accept_connections(service, socket, max_connections, stop).await;
 }
 
 /// Receives datagrams until `stop` is cancelled.
@@ -136,14 +136,14 @@ pub async fn receive<S: LineProtocol>(
     socket: &Listener,
     stop: &CancellationToken,
 ) {
-    datagrams::listen(service, datagrams, socket, stop).await;
+    datagrams::receive_datagrams(service, datagrams, socket, stop).await;
 }
 
 /// Forwards lines until they are durable, or the listener stopped a while ago. Returns whether they
 /// are durable, which is the condition for acknowledging them.
-async fn forward<S: LineProtocol>(
+async fn forward_batch<S: LineProtocol>(
     service: &S,
-    outlet: &SourceOutput,
+    output: &SourceOutput,
     (payload, drops): (Payload, Drops),
     reservation: Option<MemoryReservation>,
     stop: &CancellationToken,
@@ -162,11 +162,11 @@ async fn forward<S: LineProtocol>(
         sleep(STOP_GRACE).await;
     };
     tokio::select! {
-        forwarded = outlet.forward(payload, attached) => {
+        forwarded = output.forward(payload, attached) => {
             forwarded.inspect(|()| service.taken(lines)).is_ok()
         }
         () = late => {
-            outlet.refused("stopped", lines);
+            output.refused("stopped", lines);
             false
         }
     }

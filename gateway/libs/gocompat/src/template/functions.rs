@@ -71,7 +71,7 @@ const UNSUPPORTED: [&str; 14] = [
 ///
 /// # Errors
 /// Fails if it is unknown or unsupported.
-pub(super) fn function(name: &str) -> Result<TemplateFunction, TemplateError> {
+pub(super) fn find_function(name: &str) -> Result<TemplateFunction, TemplateError> {
     let mut rows = TABLES.iter().flat_map(|table| table.iter());
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
         return Ok(TemplateFunction(row));
@@ -110,13 +110,13 @@ impl TemplateFunction {
     }
 }
 
-fn text(text: impl Into<String>) -> CallResult {
+fn text_result(text: impl Into<String>) -> CallResult {
     Ok(TemplateValue::Text(text.into()))
 }
 
 /// Applies a string transformation to the first argument.
-fn letters(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
-    text(change(args[0].text()?))
+fn map_text(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
+    text_result(change(args[0].text()?))
 }
 
 /// Checks an output size against the limit.
@@ -129,11 +129,11 @@ fn check_size(bytes: usize) -> Result<(), TemplateError> {
 }
 
 /// Converts to a count, clamping negative values to 0.
-fn count(datum: &TemplateValue) -> Result<usize, TemplateError> {
+fn to_count(datum: &TemplateValue) -> Result<usize, TemplateError> {
     datum.int().map(|count| usize::try_from(count).unwrap_or(0))
 }
 
-fn compare(args: Args<'_>, wanted: fn(Ordering) -> bool) -> CallResult {
+fn compare_with(args: Args<'_>, wanted: fn(Ordering) -> bool) -> CallResult {
     let order = args[0].compare(&args[1])?;
     Ok(TemplateValue::Bool(wanted(order)))
 }
@@ -156,12 +156,12 @@ fn equal(args: Args<'_>) -> CallResult {
 
 fn index(args: Args<'_>) -> CallResult {
     let mut value = args[0].clone();
-    for place in &args[1..] {
-        let out = || TemplateError::Execute(format!("index out of range: {place}"));
-        let at = || usize::try_from(place.int()?).map_err(|_| out());
+    for key in &args[1..] {
+        let out = || TemplateError::Execute(format!("index out of range: {key}"));
+        let at = || usize::try_from(key.int()?).map_err(|_| out());
         value = match &value {
             TemplateValue::Map(members) => {
-                members.get(place.text()?).unwrap_or(TemplateValue::Missing)
+                members.get(key.text()?).unwrap_or(TemplateValue::Missing)
             }
             TemplateValue::List(_) => value.items()?.get(at()?).cloned().ok_or_else(out)?,
             TemplateValue::Text(text) => {
@@ -204,15 +204,15 @@ fn print(args: Args<'_>) -> String {
 
 fn println(args: Args<'_>) -> CallResult {
     let shown: Vec<String> = args.iter().map(TemplateValue::shown).collect();
-    text(shown.join(" ") + "\n")
+    text_result(shown.join(" ") + "\n")
 }
 
 fn printf(args: Args<'_>) -> CallResult {
     let arguments = args[1..].iter().map(TemplateValue::argument).collect();
-    text(go::sprintf(args[0].text()?, arguments, RESULT_BYTES_MAX)?)
+    text_result(go::sprintf(args[0].text()?, arguments, RESULT_BYTES_MAX)?)
 }
 
-fn escape(from: &str, signs: &[(char, &str)]) -> String {
+fn escape_characters(from: &str, signs: &[(char, &str)]) -> String {
     let mut out = String::with_capacity(from.len());
     for letter in from.chars() {
         match signs.iter().find(|(sign, _)| *sign == letter) {
@@ -243,8 +243,8 @@ const JAVASCRIPT: [(char, &str); 7] = [
     ('=', "\\u003D"),
 ];
 
-fn javascript(from: &str) -> String {
-    let escaped = escape(from, &JAVASCRIPT);
+fn escape_javascript(from: &str) -> String {
+    let escaped = escape_characters(from, &JAVASCRIPT);
     let letters = escaped.chars().map(|letter| {
         if letter.is_control() {
             format!("\\u{:04X}", u32::from(letter))
@@ -262,17 +262,17 @@ const BUILT_IN: &[FunctionEntry] = &[
     ("not", 1, 1, |args| Ok(TemplateValue::Bool(!args[0].is_true()))),
     ("eq", 2, ANY, equal),
     ("ne", 2, 2, |args| equal(args).map(|same| TemplateValue::Bool(!same.is_true()))),
-    ("lt", 2, 2, |args| compare(args, Ordering::is_lt)),
-    ("le", 2, 2, |args| compare(args, Ordering::is_le)),
-    ("gt", 2, 2, |args| compare(args, Ordering::is_gt)),
-    ("ge", 2, 2, |args| compare(args, Ordering::is_ge)),
+    ("lt", 2, 2, |args| compare_with(args, Ordering::is_lt)),
+    ("le", 2, 2, |args| compare_with(args, Ordering::is_le)),
+    ("gt", 2, 2, |args| compare_with(args, Ordering::is_gt)),
+    ("ge", 2, 2, |args| compare_with(args, Ordering::is_ge)),
     ("index", 1, ANY, index),
     ("len", 1, 1, length),
-    ("print", 0, ANY, |args| text(print(args))),
+    ("print", 0, ANY, |args| text_result(print(args))),
     ("println", 0, ANY, println),
     ("printf", 1, ANY, printf),
-    ("html", 0, ANY, |args| text(escape(&print(args), &HTML))),
-    ("js", 0, ANY, |args| text(javascript(&print(args)))),
-    ("urlquery", 0, ANY, |args| text(encodings::query(&print(args)))),
+    ("html", 0, ANY, |args| text_result(escape_characters(&print(args), &HTML))),
+    ("js", 0, ANY, |args| text_result(escape_javascript(&print(args)))),
+    ("urlquery", 0, ANY, |args| text_result(encodings::escape_query(&print(args)))),
     ("call", 1, ANY, |_| Err("function values are not supported".into())),
 ];

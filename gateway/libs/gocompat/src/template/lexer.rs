@@ -31,11 +31,12 @@ pub(super) enum ActionToken {
 ///
 /// # Errors
 /// Fails on an unclosed action or quote, or an unexpected character.
-pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> {
+pub(super) fn split_segments(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> {
     let blank = |letter: char| matches!(letter, ' ' | '\t' | '\r' | '\n');
     let mut pieces = Vec::new();
     let mut rest = text;
     let mut trims = false;
+
     while let Some(start) = rest.find("{{") {
         let (mut before, action) = (&rest[..start], &rest[start + 2..]);
         if trims {
@@ -51,30 +52,32 @@ pub(super) fn pieces(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> 
         if !before.is_empty() {
             pieces.push(TemplateSegment::Text(before.to_owned()));
         }
-        let (tokens, behind) = match action.strip_prefix("/*") {
+
+        let (tokens, remainder) = match action.strip_prefix("/*") {
             Some(comment) => {
-                let (_, behind) = comment
+                let (_, remainder) = comment
                     .split_once("*/")
                     .ok_or_else(|| TemplateError::parse("a comment is not closed with */"))?;
-                let trimmed = behind.trim_start_matches(blank);
+                let trimmed = remainder.trim_start_matches(blank);
                 trims = trimmed.starts_with("-}}");
-                let behind = trimmed.strip_prefix('-').unwrap_or(trimmed);
+                let remainder = trimmed.strip_prefix('-').unwrap_or(trimmed);
                 (
                     None,
-                    behind
+                    remainder
                         .strip_prefix("}}")
                         .ok_or_else(|| TemplateError::parse("unexpected text after a comment"))?,
                 )
             }
             None => {
-                let (tokens, behind, trimmed) = action_tokens(action)?;
+                let (tokens, remainder, trimmed) = action_tokens(action)?;
                 trims = trimmed;
-                (Some(tokens), behind)
+                (Some(tokens), remainder)
             }
         };
         pieces.extend(tokens.map(TemplateSegment::Action));
-        rest = behind;
+        rest = remainder;
     }
+
     let last = if trims {
         rest.trim_start_matches(blank)
     } else {
@@ -93,54 +96,56 @@ fn action_tokens(text: &str) -> Result<(Vec<ActionToken>, &str, bool), TemplateE
     loop {
         let trimmed = rest.trim_start();
         if trimmed.len() < rest.len() {
-            if let Some(behind) = trimmed.strip_prefix("-}}") {
-                return Ok((tokens, behind, true));
+            if let Some(remainder) = trimmed.strip_prefix("-}}") {
+                return Ok((tokens, remainder, true));
             }
             tokens.push(ActionToken::Space);
         }
-        if let Some(behind) = trimmed.strip_prefix("}}") {
-            return Ok((tokens, behind, false));
+        if let Some(remainder) = trimmed.strip_prefix("}}") {
+            return Ok((tokens, remainder, false));
         }
-        let (token, behind) = token(trimmed)?;
+        let (token, remainder) = read_token(trimmed)?;
         tokens.push(token);
-        rest = behind;
+        rest = remainder;
     }
 }
 
-fn word(text: &str) -> (&str, &str) {
+fn split_word(text: &str) -> (&str, &str) {
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
     let end = text.find(|letter| !is_part(letter)).unwrap_or(text.len());
     text.split_at(end)
 }
 
-fn token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
+fn read_token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     let first = text
         .chars()
         .next()
         .ok_or_else(|| TemplateError::parse("a template action is not closed with }}"))?;
-    let behind = &text[first.len_utf8()..];
-    let is_signed = matches!(first, '-' | '+') && behind.starts_with(|c: char| c.is_ascii_digit());
+    let remainder = &text[first.len_utf8()..];
+    let is_signed =
+        matches!(first, '-' | '+') && remainder.starts_with(|c: char| c.is_ascii_digit());
+
     match first {
-        '.' if behind.starts_with(|c: char| c.is_ascii_digit()) => number(text),
-        '.' if behind.starts_with(|c: char| c.is_alphabetic() || c == '_') => {
-            let (name, rest) = word(behind);
+        '.' if remainder.starts_with(|c: char| c.is_ascii_digit()) => read_number(text),
+        '.' if remainder.starts_with(|c: char| c.is_alphabetic() || c == '_') => {
+            let (name, rest) = split_word(remainder);
             Ok((ActionToken::Field(name.to_owned()), rest))
         }
-        '.' => Ok((ActionToken::Field(String::new()), behind)),
+        '.' => Ok((ActionToken::Field(String::new()), remainder)),
         '$' => {
-            let (name, rest) = word(behind);
+            let (name, rest) = split_word(remainder);
             Ok((ActionToken::Variable(name.to_owned()), rest))
         }
-        '"' | '\'' => quoted(text, first),
+        '"' | '\'' => read_quoted(text, first),
         '`' => {
-            let (raw, rest) = behind
+            let (raw, rest) = remainder
                 .split_once('`')
                 .ok_or_else(|| TemplateError::parse("a quoted string is not closed"))?;
             Ok((ActionToken::Text(raw.to_owned()), rest))
         }
-        _ if first.is_ascii_digit() || is_signed => number(text),
+        _ if first.is_ascii_digit() || is_signed => read_number(text),
         _ if first.is_alphabetic() || first == '_' => {
-            let (name, rest) = word(text);
+            let (name, rest) = split_word(text);
             Ok((ActionToken::Name(name.to_owned()), rest))
         }
         _ => {
@@ -153,7 +158,7 @@ fn token(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     }
 }
 
-fn number(text: &str) -> Result<(ActionToken, &str), TemplateError> {
+fn read_number(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_');
     let mut end = text[1..]
         .find(|letter| !is_part(letter))
@@ -161,10 +166,10 @@ fn number(text: &str) -> Result<(ActionToken, &str), TemplateError> {
     // The sign of an exponent.
     let is_decimal = !text[..end].contains(['x', 'X']);
     if is_decimal && text[..end].ends_with(['e', 'E']) && text[end..].starts_with(['-', '+']) {
-        let behind = &text[end + 1..];
-        end += 1 + behind
+        let remainder = &text[end + 1..];
+        end += 1 + remainder
             .find(|letter| !is_part(letter))
-            .unwrap_or(behind.len());
+            .unwrap_or(remainder.len());
     }
     let (digits, rest) = text.split_at(end);
     let token = match (whole_number(digits), digits.replace('_', "").parse()) {
@@ -180,7 +185,7 @@ fn number(text: &str) -> Result<(ActionToken, &str), TemplateError> {
 }
 
 /// Reads a double-quoted string, or a single-quoted character, which is a number.
-fn quoted(text: &str, quote: char) -> Result<(ActionToken, &str), TemplateError> {
+fn read_quoted(text: &str, quote: char) -> Result<(ActionToken, &str), TemplateError> {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find_map(|(at, letter)| {
         let ends = letter == quote && !escaped;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use super::{
     TemplateError,
-    functions::{TemplateFunction, function},
-    lexer::{ActionToken, TemplateSegment, pieces},
+    functions::{TemplateFunction, find_function},
+    lexer::{ActionToken, TemplateSegment, split_segments},
     value::TemplateValue,
 };
 
@@ -92,9 +92,9 @@ pub(super) enum Operand {
 ///
 /// # Errors
 /// Fails on a syntax error.
-pub(super) fn parse(text: &str) -> Result<TemplateTree, TemplateError> {
+pub(super) fn parse_template(text: &str) -> Result<TemplateTree, TemplateError> {
     let mut parser = TemplateParser {
-        pieces: pieces(text)?.into_iter(),
+        pieces: split_segments(text)?.into_iter(),
         variables: vec![String::new()],
         depth: 0,
         named: HashMap::new(),
@@ -178,6 +178,7 @@ impl TemplateParser {
                 }
                 TemplateSegment::Action(tokens) => tokens,
             };
+
             let mut words = TokenCursor::new(tokens);
             let keyword = match words.peek() {
                 Some(ActionToken::Name(name)) => name.clone(),
@@ -231,6 +232,7 @@ impl TemplateParser {
                 "{{{{{keyword}}}}} needs a name in quotes"
             )));
         };
+
         let point = match words.peek() {
             Some(_) if keyword != "define" => Some(self.pipeline(&mut words)?),
             _ => None,
@@ -243,6 +245,7 @@ impl TemplateParser {
                 "{{block}} needs a value after its name",
             ));
         }
+
         if keyword != "template" {
             // A named template cannot see the enclosing variables.
             let known = std::mem::replace(&mut self.variables, vec![String::new()]);
@@ -303,6 +306,7 @@ impl TemplateParser {
                 }
             }
         };
+
         let with_variable = |mut pipeline: Pipeline, variables: Vec<String>| {
             pipeline.variable = variables.into_iter().next();
             pipeline
@@ -406,6 +410,7 @@ impl TemplateParser {
         if words.peek().is_none_or(ends) {
             return Ok(None);
         }
+
         let literal = |literal| Ok(Some(Operand::Literal(literal)));
         match words.next() {
             None => Ok(None),
@@ -427,7 +432,7 @@ impl TemplateParser {
                 "true" => literal(Literal::Bool(true)),
                 "false" => literal(Literal::Bool(false)),
                 "nil" => literal(Literal::Nil),
-                name => Ok(Some(Operand::Call(function(name)?, words.fields()))),
+                name => Ok(Some(Operand::Call(find_function(name)?, words.fields()))),
             },
             Some(ActionToken::Sign("(")) => {
                 self.deeper()?;

@@ -24,7 +24,10 @@ const ITERATIONS_MAX: usize = 1 << 20;
 ///
 /// # Errors
 /// Fails if a function rejects its arguments or a limit is exceeded.
-pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, TemplateError> {
+pub(super) fn execute_template(
+    tree: &TemplateTree,
+    data: Data<'_>,
+) -> Result<String, TemplateError> {
     let mut run = TemplateExecutor::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
@@ -33,7 +36,7 @@ pub(super) fn run(tree: &TemplateTree, data: Data<'_>) -> Result<String, Templat
 /// Executes a template on an arbitrary value.
 ///
 /// # Errors
-/// See [`run`].
+/// See [`execute_template`].
 pub(super) fn run_on(tree: &TemplateTree, value: &TemplateValue) -> Result<String, TemplateError> {
     let mut run = TemplateExecutor::new(tree, &[]);
     run.root = Some(value.clone());
@@ -84,11 +87,11 @@ impl TemplateExecutor<'_> {
     fn nodes(
         &mut self,
         nodes: &[TemplateNode],
-        point: Dot<'_>,
+        dot: Dot<'_>,
     ) -> Result<LoopControl, TemplateError> {
         let known = self.variables.len();
         for node in nodes {
-            let flow = self.node(node, point)?;
+            let flow = self.node(node, dot)?;
             if flow != LoopControl::Next {
                 self.variables.truncate(known);
                 return Ok(flow);
@@ -98,16 +101,16 @@ impl TemplateExecutor<'_> {
         Ok(LoopControl::Next)
     }
 
-    fn node(&mut self, node: &TemplateNode, point: Dot<'_>) -> Result<LoopControl, TemplateError> {
+    fn node(&mut self, node: &TemplateNode, dot: Dot<'_>) -> Result<LoopControl, TemplateError> {
         match node {
             TemplateNode::Text(text) => self.print(text)?,
-            TemplateNode::Print(pipeline) => match self.pipeline(pipeline, point)? {
+            TemplateNode::Print(pipeline) => match self.pipeline(pipeline, dot)? {
                 TemplateValue::Text(text) => self.print(&text)?,
                 TemplateValue::Missing => self.print("<no value>")?,
                 other => self.print(&other.shown())?,
             },
             TemplateNode::Set(name, pipeline, is_new) => {
-                let value = self.pipeline(pipeline, point)?;
+                let value = self.pipeline(pipeline, dot)?;
                 let mut known = self.variables.iter_mut().rev();
                 match known.find(|(found, _)| found == name) {
                     Some((_, present)) if !is_new => *present = value,
@@ -116,25 +119,25 @@ impl TemplateExecutor<'_> {
             }
             TemplateNode::If(pipeline, body, otherwise) => {
                 let known = self.variables.len();
-                let value = self.condition(pipeline, point)?;
+                let value = self.condition(pipeline, dot)?;
                 let chosen = if value.is_true() { body } else { otherwise };
-                let flow = self.nodes(chosen, point)?;
+                let flow = self.nodes(chosen, dot)?;
                 self.variables.truncate(known);
                 return Ok(flow);
             }
             TemplateNode::With(pipeline, body, otherwise) => {
                 let known = self.variables.len();
-                let value = self.condition(pipeline, point)?;
+                let value = self.condition(pipeline, dot)?;
                 let flow = if value.is_true() {
                     self.nodes(body, Some(&value))?
                 } else {
-                    self.nodes(otherwise, point)?
+                    self.nodes(otherwise, dot)?
                 };
                 self.variables.truncate(known);
                 return Ok(flow);
             }
             TemplateNode::Range(names, pipeline, body, otherwise) => {
-                let value = self.pipeline(pipeline, point)?;
+                let value = self.pipeline(pipeline, dot)?;
                 let items: Vec<(TemplateValue, TemplateValue)> = match &value {
                     TemplateValue::List(_) => {
                         let items = value.items()?.iter().cloned();
@@ -156,14 +159,15 @@ impl TemplateExecutor<'_> {
                     TemplateValue::Missing => Vec::new(),
                     other => return Err(format!("range can't iterate over {other}").into()),
                 };
+
                 if items.is_empty() {
-                    return self.nodes(otherwise, point);
+                    return self.nodes(otherwise, dot);
                 }
                 self.range(names, items, body)?;
             }
             TemplateNode::Template(name, pipeline) => {
                 let pipeline = pipeline.as_ref();
-                let value = pipeline.map(|pipeline| self.pipeline(pipeline, point));
+                let value = pipeline.map(|pipeline| self.pipeline(pipeline, dot));
                 self.template(name, value.transpose()?.unwrap_or(TemplateValue::Missing))?;
             }
             TemplateNode::Break => return Ok(LoopControl::Break),
@@ -239,9 +243,9 @@ impl TemplateExecutor<'_> {
     fn condition(
         &mut self,
         pipeline: &Pipeline,
-        point: Dot<'_>,
+        dot: Dot<'_>,
     ) -> Result<TemplateValue, TemplateError> {
-        let value = self.pipeline(pipeline, point)?;
+        let value = self.pipeline(pipeline, dot)?;
         if let Some(name) = &pipeline.variable {
             self.variables.push((name.clone(), value.clone()));
         }
@@ -251,11 +255,11 @@ impl TemplateExecutor<'_> {
     fn pipeline(
         &mut self,
         pipeline: &Pipeline,
-        point: Dot<'_>,
+        dot: Dot<'_>,
     ) -> Result<TemplateValue, TemplateError> {
         let mut last = None;
         for command in &pipeline.commands {
-            last = Some(self.command(command, last, point)?);
+            last = Some(self.command(command, last, dot)?);
         }
         Ok(last.unwrap_or(TemplateValue::Missing))
     }
@@ -265,29 +269,32 @@ impl TemplateExecutor<'_> {
         &mut self,
         Command { first, arguments }: &Command,
         piped: Option<TemplateValue>,
-        point: Dot<'_>,
+        dot: Dot<'_>,
     ) -> Result<TemplateValue, TemplateError> {
         if arguments.is_empty() && piped.is_none() {
-            return self.operand(first, point);
+            return self.operand(first, dot);
         }
+
         if let Operand::Call(function, fields) = first
             && fields.is_empty()
             && let Some(end) = function.ends_at()
         {
             let mut last = TemplateValue::Missing;
             for argument in arguments {
-                last = self.operand(argument, point)?;
+                last = self.operand(argument, dot)?;
                 if last.is_true() == end {
                     return Ok(last);
                 }
             }
             return Ok(piped.unwrap_or(last));
         }
+
         let mut values = Vec::with_capacity(arguments.len() + 1);
         for argument in arguments {
-            values.push(self.operand(argument, point)?);
+            values.push(self.operand(argument, dot)?);
         }
         values.extend(piped);
+
         let no_function = || TemplateError::execute("cannot pass arguments to a non-function");
         let (value, method) = match first {
             Operand::Call(function, fields) if fields.is_empty() => return function.call(&values),
@@ -297,7 +304,7 @@ impl TemplateExecutor<'_> {
             }
             Operand::Group(pipeline, fields) => {
                 let (method, fields) = fields.split_last().ok_or_else(no_function)?;
-                (fields_of(self.pipeline(pipeline, point)?, fields)?, method)
+                (fields_of(self.pipeline(pipeline, dot)?, fields)?, method)
             }
             Operand::Variable(name, fields) => {
                 let (method, fields) = fields.split_last().ok_or_else(no_function)?;
@@ -305,29 +312,25 @@ impl TemplateExecutor<'_> {
             }
             Operand::Point(fields) => {
                 let (method, fields) = fields.split_last().ok_or_else(no_function)?;
-                (self.point(fields, point)?, method)
+                (self.point(fields, dot)?, method)
             }
             Operand::Literal(_) => return Err(no_function()),
         };
         value.field(method, &values)
     }
 
-    fn operand(
-        &mut self,
-        operand: &Operand,
-        point: Dot<'_>,
-    ) -> Result<TemplateValue, TemplateError> {
+    fn operand(&mut self, operand: &Operand, dot: Dot<'_>) -> Result<TemplateValue, TemplateError> {
         match operand {
             Operand::Literal(literal) => Ok(literal.datum()),
-            Operand::Point(names) => self.point(names, point),
+            Operand::Point(names) => self.point(names, dot),
             Operand::Variable(name, names) => self.variable(name, names),
-            Operand::Group(pipeline, names) => fields_of(self.pipeline(pipeline, point)?, names),
+            Operand::Group(pipeline, names) => fields_of(self.pipeline(pipeline, dot)?, names),
             Operand::Call(function, names) => fields_of(function.call(&[])?, names),
         }
     }
 
-    fn point(&self, names: &[String], point: Dot<'_>) -> Result<TemplateValue, TemplateError> {
-        match point {
+    fn point(&self, names: &[String], dot: Dot<'_>) -> Result<TemplateValue, TemplateError> {
+        match dot {
             Some(value) => fields_of(value.clone(), names),
             None => self.data(names),
         }

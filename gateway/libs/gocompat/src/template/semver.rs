@@ -34,7 +34,7 @@ impl SemanticVersion {
     /// # Errors
     /// Fails if the version is invalid.
     pub(super) fn new(text: &str) -> Result<Self, TemplateError> {
-        match read(text) {
+        match parse_version(text) {
             Some((VersionPrecision { is_exact: true, .. }, version)) => Ok(version),
             _ => Err(format!("{text:?} is not a valid semantic version").into()),
         }
@@ -86,7 +86,7 @@ struct VersionPrecision {
     is_exact: bool,
 }
 
-fn read(text: &str) -> Option<(VersionPrecision, SemanticVersion)> {
+fn parse_version(text: &str) -> Option<(VersionPrecision, SemanticVersion)> {
     let plain = text.strip_prefix('v').unwrap_or(text);
     let (plain, metadata) = plain.split_once('+').unwrap_or((plain, ""));
     let (plain, before) = plain.split_once('-').unwrap_or((plain, ""));
@@ -98,6 +98,7 @@ fn read(text: &str) -> Option<(VersionPrecision, SemanticVersion)> {
     if !is_good(before) || !is_good(metadata) || text.ends_with(['-', '+']) {
         return None;
     }
+
     let mut numbers = [0; 3];
     let mut written = VersionPrecision {
         numbers: 0,
@@ -114,6 +115,7 @@ fn read(text: &str) -> Option<(VersionPrecision, SemanticVersion)> {
             return None;
         }
     }
+
     let version = SemanticVersion {
         numbers,
         before: before.to_owned(),
@@ -176,7 +178,7 @@ fn parse_constraints(text: &str) -> Option<Vec<VersionConstraint>> {
 
 impl VersionConstraint {
     fn new(operator: &'static str, version: &str) -> Option<Self> {
-        let (written, version) = read(version)?;
+        let (written, version) = parse_version(version)?;
         Some(Self {
             operator,
             version,
@@ -245,6 +247,7 @@ mod tests {
                 "{demands} {version}"
             );
         }
+
         let order = |one: &str, two: &str| {
             SemanticVersion::new(one)
                 .unwrap()

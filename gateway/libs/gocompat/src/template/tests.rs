@@ -1,6 +1,6 @@
 use super::*;
 
-fn run(template: &str) -> Result<String, String> {
+fn render_template(template: &str) -> Result<String, String> {
     let data = [
         ("app", "not this"),
         ("app", "loki"),
@@ -85,11 +85,16 @@ fn output_matches_go() {
         ),
         ("{{ .n | int | add 2 }}", "7"),
     ] {
-        assert_eq!(run(template).as_deref(), Ok(expected), "{template}");
+        assert_eq!(
+            render_template(template).as_deref(),
+            Ok(expected),
+            "{template}"
+        );
     }
+
     // The standard SHA3-256 test vector for empty input.
     assert_eq!(
-        run("{{ Hash \"\" \"\" }}").unwrap(),
+        render_template("{{ Hash \"\" \"\" }}").unwrap(),
         "a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a"
     );
 }
@@ -120,16 +125,25 @@ fn rejects_invalid_templates() {
         let error = Template::new(template).unwrap_err().to_string();
         assert!(error.contains(words), "{template}: {error}");
     }
-    assert!(run("{{ lt \"a\" 1 }}").is_err());
+
+    assert!(render_template("{{ lt \"a\" 1 }}").is_err());
     assert!(
-        run("{{ template \"x\" }}")
+        render_template("{{ template \"x\" }}")
             .unwrap_err()
             .contains("not defined")
     );
-    assert!(run("{{ define \"x\" }}{{ template \"x\" }}{{ end }}{{ template \"x\" }}").is_err());
-    assert!(run("{{ $d := dict }}{{ range until 300 }}{{ $d = dict \"a\" $d }}{{ end }}").is_err());
-    assert!(run("{{ range until 2000 }}{{ range until 2000 }}{{ end }}{{ end }}").is_err());
-    assert!(run("{{ index .app 9 }}").is_err());
+    assert!(
+        render_template("{{ define \"x\" }}{{ template \"x\" }}{{ end }}{{ template \"x\" }}")
+            .is_err()
+    );
+    assert!(
+        render_template("{{ $d := dict }}{{ range until 300 }}{{ $d = dict \"a\" $d }}{{ end }}")
+            .is_err()
+    );
+    assert!(
+        render_template("{{ range until 2000 }}{{ range until 2000 }}{{ end }}{{ end }}").is_err()
+    );
+    assert!(render_template("{{ index .app 9 }}").is_err());
 }
 
 /// Most cases come from Sprig's tests and documentation.
@@ -326,7 +340,11 @@ fn functions_match_sprig() {
             "it\\'s&lt;a&gt;a+b%26c",
         ),
     ] {
-        assert_eq!(run(template).as_deref(), Ok(expected), "{template}");
+        assert_eq!(
+            render_template(template).as_deref(),
+            Ok(expected),
+            "{template}"
+        );
     }
 }
 
@@ -354,6 +372,10 @@ fn calls_named_templates() {
             "<no value><no value><nil>",
         ),
     ] {
-        assert_eq!(run(template).as_deref(), Ok(expected), "{template}");
+        assert_eq!(
+            render_template(template).as_deref(),
+            Ok(expected),
+            "{template}"
+        );
     }
 }

@@ -444,6 +444,6 @@ impl fmt::Display for TemplateValue {
 }
 
 /// Encodes bytes as hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(super) fn encode_hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }

@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 32;
 ///
 /// # Errors
 /// Fails if the path is absolute or contains `..`.
-pub(super) fn inside(path: &str) -> Result<PathBuf, ComponentError> {
+pub(super) fn relative_path(path: &str) -> Result<PathBuf, ComponentError> {
     let mut inside = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
@@ -48,24 +48,24 @@ struct Checkout<'r> {
 /// # Errors
 /// Fails on a write error, an invalid file name or an exceeded limit. A partial checkout may
 /// remain.
-pub(super) fn checkout(
+pub(super) fn write_tree(
     repository: &gix::Repository,
     tree: gix::ObjectId,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<(), ComponentError> {
     let mut checkout = Checkout {
         repository,
         files: 0,
         bytes: 0,
     };
-    checkout.tree(tree, folder, 0)
+    checkout.tree(tree, directory, 0)
 }
 
 impl Checkout<'_> {
     fn tree(
         &mut self,
         id: gix::ObjectId,
-        folder: &Path,
+        directory: &Path,
         depth: usize,
     ) -> Result<(), ComponentError> {
         if depth > DEPTH_MAX {
@@ -74,7 +74,8 @@ impl Checkout<'_> {
             )
             .into());
         }
-        create_folder(folder)?;
+
+        create_folder(directory)?;
         let tree = self.repository.find_tree(id).map_err(sentence)?;
         for entry in tree.iter() {
             let entry = entry.map_err(sentence)?;
@@ -87,7 +88,9 @@ impl Checkout<'_> {
                 )
                 .into());
             }
-            let (path, id) = (folder.join(name), entry.object_id());
+
+            let path = directory.join(name);
+            let id = entry.object_id();
             match entry.mode().kind() {
                 EntryKind::Tree => self.tree(id, &path, depth + 1)?,
                 EntryKind::Blob | EntryKind::BlobExecutable => self.file(id, &path)?,
@@ -108,17 +111,17 @@ impl Checkout<'_> {
             return Err(format!("the commit has more than {BYTES_MAX} bytes").into());
         }
         let blob = self.repository.find_blob(id).map_err(sentence)?;
-        fs::write(path, &blob.data).map_err(|error| unwritable(path, &error).into())
+        fs::write(path, &blob.data).map_err(|error| write_error(path, &error).into())
     }
 }
 
 /// Creates a directory that must not exist yet.
-fn create_folder(folder: &Path) -> Result<(), ComponentError> {
-    fs::create_dir(folder).map_err(|error| unwritable(folder, &error).into())
+fn create_folder(directory: &Path) -> Result<(), ComponentError> {
+    fs::create_dir(directory).map_err(|error| write_error(directory, &error).into())
 }
 
 /// Formats a write error.
-pub(super) fn unwritable(path: &Path, error: &std::io::Error) -> String {
+pub(super) fn write_error(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write to {}: {error}", path.display())
 }
 
@@ -136,7 +139,11 @@ mod tests {
             ("a/../../b", None),
             ("/etc", None),
         ] {
-            assert_eq!(inside(path).ok(), expected.map(PathBuf::from), "{path}");
+            assert_eq!(
+                relative_path(path).ok(),
+                expected.map(PathBuf::from),
+                "{path}"
+            );
         }
     }
 }

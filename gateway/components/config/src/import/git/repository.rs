@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     SshKey,
-    checkout::{checkout, unwritable},
+    checkout::{write_error, write_tree},
     ssh::SshSession,
     url::{GitCredentials, RepositoryUrl},
     web::GitHttpTransport,
@@ -49,7 +49,7 @@ static FOLDERS: LazyLock<Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>> = LazyLock::n
 /// A repository and its checkout directory.
 #[derive(Debug)]
 pub(super) struct GitRepository {
-    pub(super) place: RepositoryUrl,
+    pub(super) url: RepositoryUrl,
     pub(super) revision: String,
     pub(super) account: Option<GitCredentials>,
     pub(super) key: Option<SshKey>,
@@ -87,9 +87,9 @@ impl GitRepository {
         };
         let _alone = lock.lock();
         let present = self.present();
-        let found = match &self.place {
+        let found = match &self.url {
             RepositoryUrl::Here(path) => {
-                let store = open(path)?;
+                let store = open_store(path)?;
                 let commit = self.find(&store)?;
                 Some((store, commit))
             }
@@ -105,15 +105,16 @@ impl GitRepository {
     fn put(&self, store: &Store, commit: ObjectId) -> Result<(), ComponentError> {
         let object = store.find_object(commit).map_err(sentence)?;
         let tree = object.peel_to_tree().map_err(sentence)?.id;
-        let failed = |error| unwritable(&self.folder, &error);
-        let (next, link) = (self.folder.join("next"), self.folder.join("link"));
-        remove(&next).map_err(failed)?;
+        let failed = |error| write_error(&self.folder, &error);
+        let next = self.folder.join("next");
+        let link = self.folder.join("link");
+        remove_path(&next).map_err(failed)?;
         fs::create_dir_all(&self.folder).map_err(failed)?;
-        checkout(store, tree, &next)?;
+        write_tree(store, tree, &next)?;
         let name = format!("{COMMIT}{commit}");
-        remove(&self.folder.join(&name)).map_err(failed)?;
+        remove_path(&self.folder.join(&name)).map_err(failed)?;
         fs::rename(&next, self.folder.join(&name)).map_err(failed)?;
-        remove(&link).map_err(failed)?;
+        remove_path(&link).map_err(failed)?;
         std::os::unix::fs::symlink(&name, &link).map_err(failed)?;
         fs::rename(&link, self.files()).map_err(failed)?;
         self.tidy(&name);
@@ -127,7 +128,7 @@ impl GitRepository {
             let name = entry.file_name();
             let name = name.to_string_lossy();
             if name.starts_with(COMMIT) && name != present || name == "objects.git" {
-                let _ = remove(&entry.path());
+                let _ = remove_path(&entry.path());
             }
         }
     }
@@ -153,6 +154,7 @@ impl GitRepository {
         if present.is_some() && present == commit {
             return Ok(None);
         }
+
         let store = self.empty_store()?;
         let receive = |specs: &[String], is_shallow, present| {
             self.receive(&store, specs, is_shallow, present, stop)
@@ -168,6 +170,7 @@ impl GitRepository {
             FetchResult::Commit(id) => return Ok(Some((store, id))),
             FetchResult::Nothing => {}
         }
+
         if !self.may_be_commit() {
             return Err(self.unknown().into());
         }
@@ -191,14 +194,15 @@ impl GitRepository {
         present: Option<ObjectId>,
         stop: &CancellationToken,
     ) -> Result<FetchResult, String> {
-        let failed = |error: String| format!("cannot fetch {}: {error}", self.place);
+        let failed = |error: String| format!("cannot fetch {}: {error}", self.url);
         let wanted = FetchRequest {
             store,
             specs,
             is_shallow,
             present,
         };
-        match &self.place {
+
+        match &self.url {
             RepositoryUrl::Web(url, account) => {
                 let account = self.account.as_ref().or(account.as_ref());
                 let web = GitHttpTransport::new(account, stop)
@@ -257,20 +261,19 @@ impl GitRepository {
     }
 
     fn unknown(&self) -> String {
-        let (place, revision) = (&self.place, &self.revision);
-        format!(
-            "{place} has no tag, branch or commit {revision:?}: set revision to one that it has"
-        )
+        let url = &self.url;
+        let revision = &self.revision;
+        format!("{url} has no tag, branch or commit {revision:?}: set revision to one that it has")
     }
 
     /// Creates an empty bare repository.
     fn empty_store(&self) -> Result<Store, String> {
-        let folder = self.folder.join("objects.git");
-        let failed = |error| unwritable(&folder, &error);
-        remove(&folder).map_err(failed)?;
-        fs::create_dir_all(&folder).map_err(failed)?;
+        let directory = self.folder.join("objects.git");
+        let failed = |error| write_error(&directory, &error);
+        remove_path(&directory).map_err(failed)?;
+        fs::create_dir_all(&directory).map_err(failed)?;
         let store = gix::ThreadSafeRepository::init_opts(
-            &folder,
+            &directory,
             gix::create::Kind::Bare,
             gix::create::Options::default(),
             gix::open::Options::isolated(),
@@ -302,6 +305,7 @@ impl FetchRequest<'_> {
         let connection = connection.with_credentials(|_| Ok(None));
         let prepared = connection.prepare_fetch(Discard, Default::default());
         let prepared = prepared.map_err(sentence)?;
+
         let mappings = &prepared.ref_map().mappings;
         let named = |spec: &String| {
             let is_it = |name: &gix::bstr::BStr| name == spec.as_str();
@@ -316,6 +320,7 @@ impl FetchRequest<'_> {
         if self.present == Some(first) {
             return Ok(FetchResult::Commit(first));
         }
+
         let prepared = if self.is_shallow {
             prepared.with_shallow(Shallow::DepthAtRemote(NonZeroU32::MIN))
         } else {
@@ -327,13 +332,13 @@ impl FetchRequest<'_> {
     }
 }
 
-fn open(path: &Path) -> Result<Store, String> {
+fn open_store(path: &Path) -> Result<Store, String> {
     let opened = gix::open_opts(path, gix::open::Options::isolated());
     opened.map_err(|error| format!("cannot open {}: {}", path.display(), sentence(error)))
 }
 
 /// Removes a file, symlink or directory tree, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_path(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),

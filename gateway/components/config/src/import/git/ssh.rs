@@ -52,7 +52,7 @@ pub(super) struct SshSession {
 struct SshTempFiles {
     key: PathBuf,
     askpass: PathBuf,
-    words: PathBuf,
+    stderr: PathBuf,
 }
 
 impl SshSession {
@@ -63,29 +63,33 @@ impl SshSession {
     pub(super) fn open(
         address: &Url,
         key: Option<&SshKey>,
-        folder: &Path,
+        directory: &Path,
         stop: &CancellationToken,
     ) -> Result<(Self, Connection<ChildStdout, ChildStdin>), ComponentError> {
         let files = SshTempFiles {
-            key: folder.join("key"),
-            askpass: folder.join("askpass"),
-            words: folder.join("ssh.err"),
+            key: directory.join("key"),
+            askpass: directory.join("askpass"),
+            stderr: directory.join("ssh.err"),
         };
+
         let unwritable =
-            |error: io::Error| format!("cannot write to {}: {error}", folder.display());
-        fs::create_dir_all(folder).map_err(unwritable)?;
-        let mut command = command(address, key, &files).map_err(unwritable)?;
+            |error: io::Error| format!("cannot write to {}: {error}", directory.display());
+        fs::create_dir_all(directory).map_err(unwritable)?;
+        let mut command = build_command(address, key, &files).map_err(unwritable)?;
         let cannot = |error: io::Error| format!("cannot run ssh, which must be installed: {error}");
         let mut child = command.spawn().map_err(cannot)?;
         let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
             return Err("failed to open pipes to ssh".into());
         };
+
         let child = Arc::new(Mutex::new(child));
-        let (stop, killed) = (stop.clone(), child.clone());
+        let stop = stop.clone();
+        let killed = child.clone();
         Handle::current().spawn(async move {
             stop.cancelled().await;
-            end(&killed);
+            kill_process(&killed);
         });
+
         let path = address.path.clone();
         let host = None::<(String, Option<u16>)>;
         let connection = Connection::new(
@@ -102,9 +106,9 @@ impl SshSession {
 
     /// Kills the process and adds its stderr to `error`.
     pub(super) fn explain(&self, error: String) -> String {
-        end(&self.child);
+        kill_process(&self.child);
         let mut words = Vec::new();
-        if let Ok(file) = fs::File::open(&self.files.words) {
+        if let Ok(file) = fs::File::open(&self.files.stderr) {
             let _ = file.take(WORDS_MAX).read_to_end(&mut words);
         }
         let words = String::from_utf8_lossy(&words);
@@ -120,21 +124,21 @@ impl SshSession {
 
 impl Drop for SshSession {
     fn drop(&mut self) {
-        end(&self.child);
-        for file in [&self.files.key, &self.files.askpass, &self.files.words] {
+        kill_process(&self.child);
+        for file in [&self.files.key, &self.files.askpass, &self.files.stderr] {
             let _ = fs::remove_file(file);
         }
     }
 }
 
 /// Kills the process if it is still running. Errors are ignored because there is no way to recover.
-fn end(child: &Mutex<Child>) {
+fn kill_process(child: &Mutex<Child>) {
     let mut child = child.lock();
     let _ = child.kill();
     let _ = child.wait();
 }
 
-fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Result<Command> {
+fn build_command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Result<Command> {
     let mut command = Command::new("ssh");
     for option in OPTIONS {
         command.args(["-o", option]);
@@ -149,9 +153,10 @@ fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Res
     if let Some(username) = username.filter(|name| !name.is_empty()) {
         command.arg("-l").arg(username);
     }
+
     let file = match key {
         Some(SshKey { key: Some(key), .. }) => {
-            write(&files.key, &format!("{}\n", key.expose().trim()), 0o600)?;
+            write_file(&files.key, &format!("{}\n", key.expose().trim()), 0o600)?;
             files.key.to_string_lossy().into_owned()
         }
         Some(SshKey { key_file, .. }) => key_file.clone(),
@@ -160,9 +165,10 @@ fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Res
     if !file.is_empty() {
         command.args(["-o", "IdentitiesOnly=yes", "-i", &file]);
     }
+
     match key.and_then(|key| key.passphrase.as_ref()) {
         Some(passphrase) => {
-            write(&files.askpass, ASKPASS, 0o700)?;
+            write_file(&files.askpass, ASKPASS, 0o700)?;
             command.env("SSH_ASKPASS", &files.askpass);
             command.env("SSH_ASKPASS_REQUIRE", "force");
             command.env("CORTEN_SSH_PASSPHRASE", passphrase.expose());
@@ -171,6 +177,7 @@ fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Res
             command.args(["-o", "BatchMode=yes"]);
         }
     }
+
     let path = gix::url::expand_path::for_shell(address.path.clone());
     let path = gix::quote::single(path.as_bstr());
     command
@@ -180,11 +187,11 @@ fn command(address: &Url, key: Option<&SshKey>, files: &SshTempFiles) -> io::Res
         .env("LC_ALL", "C")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(open(&files.words, 0o600)?);
+        .stderr(create_file(&files.stderr, 0o600)?);
     Ok(command)
 }
 
-fn open(path: &Path, mode: u32) -> io::Result<fs::File> {
+fn create_file(path: &Path, mode: u32) -> io::Result<fs::File> {
     // An existing file may have different permissions.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -194,8 +201,8 @@ fn open(path: &Path, mode: u32) -> io::Result<fs::File> {
     options.write(true).create_new(true).mode(mode).open(path)
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    open(path, mode)?.write_all(text.as_bytes())
+fn write_file(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    create_file(path, mode)?.write_all(text.as_bytes())
 }
 
 #[cfg(test)]
@@ -204,22 +211,22 @@ mod tests {
 
     use super::*;
 
-    fn words(command: &Command) -> String {
+    fn command_line(command: &Command) -> String {
         let words = command.get_args().map(|word| word.to_string_lossy());
         words.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn ssh_command_sets_user_and_key_and_never_prompts() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let files = SshTempFiles {
-            key: folder.path().join("key"),
-            askpass: folder.path().join("askpass"),
-            words: folder.path().join("words"),
+            key: directory.path().join("key"),
+            askpass: directory.path().join("askpass"),
+            stderr: directory.path().join("words"),
         };
         let address = gix::url::parse("ssh://git@host:23/srv/it's.git").unwrap();
-        let plain = command(&address, None, &files).unwrap();
-        let found = words(&plain);
+        let plain = build_command(&address, None, &files).unwrap();
+        let found = command_line(&plain);
         assert!(
             found.contains("-p 23 -l git -o BatchMode=yes host"),
             "{found}"
@@ -228,26 +235,28 @@ mod tests {
             found.ends_with(r"host git-upload-pack '/srv/it'\''s.git'"),
             "{found}"
         );
+
         let key = SshKey {
             key: Some(Secret::new("PEM")),
             key_file: String::new(),
             passphrase: Some(Secret::new("open")),
             username: "me".to_owned(),
         };
-        let keyed = command(&address, Some(&key), &files).unwrap();
-        let found = words(&keyed);
+        let keyed = build_command(&address, Some(&key), &files).unwrap();
+        let found = command_line(&keyed);
         assert!(found.contains("-l me -o IdentitiesOnly=yes -i"), "{found}");
         assert!(
             !found.contains("BatchMode") && !found.contains("open"),
             "{found}"
         );
         assert_eq!(fs::read_to_string(&files.key).unwrap(), "PEM\n");
-        let asked = Command::new("sh")
+
+        let output = Command::new("sh")
             .arg(&files.askpass)
             .env("CORTEN_SSH_PASSPHRASE", "open")
             .output()
             .unwrap();
-        assert_eq!(asked.stdout, b"open\n");
+        assert_eq!(output.stdout, b"open\n");
         use std::os::unix::fs::PermissionsExt;
         let mode = fs::metadata(&files.key).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);

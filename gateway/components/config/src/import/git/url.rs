@@ -29,7 +29,7 @@ impl RepositoryUrl {
     ///
     /// # Errors
     /// Fails if the address is invalid or its scheme is unsupported.
-    pub(super) fn of(text: &str) -> Result<Self, ComponentError> {
+    pub(super) fn parse(text: &str) -> Result<Self, ComponentError> {
         // A colon before the first slash indicates a URL or an SSH host.
         let first = text.split('/').next().unwrap_or_default();
         if !first.contains(':') {
@@ -41,6 +41,7 @@ impl RepositoryUrl {
         if let Some(path) = text.strip_prefix("file://") {
             return Ok(Self::Here(path.into()));
         }
+
         let mut url =
             gix::url::parse(text).map_err(|_| "is not a valid repository address".to_owned())?;
         match &url.scheme {
@@ -108,7 +109,7 @@ mod tests {
             ("ssh://-oProxyCommand=x/a", "none"),
             ("", "none"),
         ] {
-            let found = match RepositoryUrl::of(text) {
+            let found = match RepositoryUrl::parse(text) {
                 Err(_) => "none".to_owned(),
                 Ok(RepositoryUrl::Here(path)) => format!("here {}", path.display()),
                 Ok(RepositoryUrl::Web(url, None)) => format!("web {url}"),
@@ -126,7 +127,8 @@ mod tests {
             };
             assert_eq!(found, expected, "{text}");
         }
-        let place = RepositoryUrl::of("https://me:hunter2@host/a").unwrap();
-        assert!(!format!("{place} {place:?}").contains("hunter2"));
+
+        let url = RepositoryUrl::parse("https://me:hunter2@host/a").unwrap();
+        assert!(!format!("{url} {url:?}").contains("hunter2"));
     }
 }

@@ -91,7 +91,7 @@ impl GitHttpTransport {
         let sender = BlockingSender {
             client: PooledClient::new(settings),
             runtime: Handle::current(),
-            authorization: account.map(authorization).transpose()?,
+            authorization: account.map(basic_authorization).transpose()?,
             stop: stop.clone(),
         };
         Ok(Self {
@@ -116,15 +116,17 @@ impl GitHttpTransport {
             let mut request = Request::new(Full::default());
             *request.uri_mut() = url.clone();
             *request.headers_mut() = headers.clone();
+
             let (head, body) = self.sender.send(request)?;
             if !head.status.is_redirection() {
-                succeeded(&head)?;
+                check_status(&head)?;
                 self.redirected = Some(base);
                 return Ok((head, body));
             }
-            let place = head.headers.get(header::LOCATION);
-            let place = place.and_then(|place| place.to_str().ok());
-            let next = place.and_then(|place| resolve(&url, place));
+
+            let location = head.headers.get(header::LOCATION);
+            let location = location.and_then(|location| location.to_str().ok());
+            let next = location.and_then(|location| resolve(&url, location));
             let next = next.ok_or_else(|| format!("{base} redirects to an invalid URL"))?;
             let is_trusted = next.host() == url.host()
                 && (next.scheme() == url.scheme() || next.scheme_str() == Some("https"));
@@ -146,15 +148,16 @@ impl GitHttpTransport {
     }
 }
 
-fn authorization(account: &GitCredentials) -> Result<HeaderValue, String> {
-    let (name, password) = (&account.username, account.password.expose());
+fn basic_authorization(account: &GitCredentials) -> Result<HeaderValue, String> {
+    let name = &account.username;
+    let password = account.password.expose();
     let text = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
     let mut value = HeaderValue::from_str(&text).map_err(|error| error.to_string())?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-fn parsed(lines: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<HeaderMap> {
+fn parse_headers(lines: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     for line in lines {
         let Some((name, value)) = line.as_ref().split_once(':') else {
@@ -169,7 +172,7 @@ fn parsed(lines: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<Header
 }
 
 /// Converts a status other than 200 into an error.
-fn succeeded(head: &Parts) -> Result<(), String> {
+fn check_status(head: &Parts) -> Result<(), String> {
     match head.status {
         StatusCode::OK => Ok(()),
         status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
@@ -190,7 +193,7 @@ impl BlockingSender {
         self.runtime.block_on(async {
             tokio::select! {
                 () = self.stop.cancelled() => Err("the Git pull was cancelled before the server responded".to_owned()),
-                answer = send_request(&self.client, request) => answer,
+                response = send_request(&self.client, request) => response,
             }
         })
     }
@@ -220,7 +223,7 @@ async fn send_request(
 }
 
 /// Serializes response headers, one per line.
-fn lines(head: &Parts) -> Bytes {
+fn header_lines(head: &Parts) -> Bytes {
     let mut lines = Vec::new();
     for (name, value) in &head.headers {
         lines.extend_from_slice(name.as_str().as_bytes());
@@ -244,13 +247,13 @@ impl Http for GitHttpTransport {
         base: &str,
         headers: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> gix::Result<GetResponse<ResponseReader, ResponseReader>> {
-        let headers = parsed(headers).map_err(gix::Error::from_error)?;
+        let headers = parse_headers(headers).map_err(gix::Error::from_error)?;
         let (base, rest) = url.split_at(base.trim_end_matches('/').len());
-        let asked = self.follow_redirects(base, rest, &headers);
+        let result = self.follow_redirects(base, rest, &headers);
         let failed = |why| gix::Error::from_error(io::Error::other(why));
-        let (head, body) = asked.map_err(failed)?;
+        let (head, body) = result.map_err(failed)?;
         Ok(GetResponse {
-            headers: ResponseReader::Here(Cursor::new(lines(&head))),
+            headers: ResponseReader::Here(Cursor::new(header_lines(&head))),
             body: ResponseReader::Here(Cursor::new(body)),
         })
     }
@@ -265,12 +268,12 @@ impl Http for GitHttpTransport {
         let mut request = Request::new(());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = url.parse().map_err(gix::Error::from_error)?;
-        *request.headers_mut() = parsed(headers).map_err(gix::Error::from_error)?;
+        *request.headers_mut() = parse_headers(headers).map_err(gix::Error::from_error)?;
         let exchange = HttpExchange(Arc::new(Mutex::new(SharedExchange {
             sender: self.sender.clone(),
             request,
             body: Vec::new(),
-            answer: None,
+            response: None,
         })));
         Ok(PostResponse {
             headers: ResponseReader::ToCome(exchange.clone(), ResponseSection::Head),
@@ -297,23 +300,23 @@ struct SharedExchange {
     sender: BlockingSender,
     request: Request<()>,
     body: Vec<u8>,
-    answer: Option<Result<(Bytes, Bytes), String>>,
+    response: Option<Result<(Bytes, Bytes), String>>,
 }
 
 impl HttpExchange {
     /// Returns the response headers and body. The first call sends the request.
     fn respond(&self) -> io::Result<(Bytes, Bytes)> {
         let shared = &mut *self.0.lock();
-        let answer = shared.answer.get_or_insert_with(|| {
+        let response = shared.response.get_or_insert_with(|| {
             let body = Bytes::from(std::mem::take(&mut shared.body));
             let (head, ()) = std::mem::take(&mut shared.request).into_parts();
             let (head, body) = shared
                 .sender
                 .send(Request::from_parts(head, Full::new(body)))?;
-            succeeded(&head)?;
-            Ok((lines(&head), body))
+            check_status(&head)?;
+            Ok((header_lines(&head), body))
         });
-        answer.clone().map_err(io::Error::other)
+        response.clone().map_err(io::Error::other)
     }
 }
 

@@ -10,7 +10,7 @@ use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 use kubernetes::{ApiServerConfig, ServerArguments, explain};
 use serde::de::DeserializeOwned;
-use support::{ArgumentError, blocks::polled_url::polls};
+use support::{ArgumentError, blocks::polled_url::poll_timer};
 use syntax::OptionalSecret;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
@@ -101,7 +101,7 @@ impl PolledObject {
     }
 
     async fn run<K: HasData>(&self, stop: &CancellationToken) {
-        let polls = polls(self.arguments.poll_frequency);
+        let polls = poll_timer(self.arguments.poll_frequency);
         let follow = self
             .data
             .follow(polls, stop, || self.fetch_data::<K>(), || self.exports());
@@ -113,18 +113,18 @@ impl PolledObject {
             name, namespace, ..
         } = &self.arguments;
         let limit = self.arguments.poll_timeout;
-        let asked = async {
+        let request = async {
             let connect = || self.access.connect(Arc::new(()));
             let client = self.client.get_or_try_init(connect).await?;
             let objects: Api<K> = Api::namespaced(client.clone(), namespace);
             let object = objects.get(name).await;
             object.map_err(|error| ComponentError::from(explain(&error)))
         };
-        let late =
+        let timed_out =
             |_| Err(format!("no response from the Kubernetes API server within {limit:?}").into());
-        let object = tokio::time::timeout(limit, asked)
+        let object = tokio::time::timeout(limit, request)
             .await
-            .unwrap_or_else(late);
+            .unwrap_or_else(timed_out);
         object
             .map(K::data)
             .with_context(|| format!("{} {namespace}/{name}", K::kind(&())))

@@ -147,7 +147,7 @@ impl AuthMethod {
             }
             Self::AppRole(role) => {
                 let secret = if role.wrapping_token {
-                    unwrapped(&role.secret, vault).await?
+                    unwrap_secret(&role.secret, vault).await?
                 } else {
                     role.secret.clone()
                 };
@@ -170,6 +170,7 @@ impl AuthMethod {
             Self::Ldap(user) => named(&user.mount_path, &user.username, &user.password),
             Self::UserPass(user) => named(&user.mount_path, &user.username, &user.password),
         };
+
         let response = vault
             .request(Method::PUT, &path, &Secret::default(), Some(&body))
             .await?;
@@ -182,7 +183,7 @@ impl AuthMethod {
 }
 
 /// Unwraps a single-use wrapping token into the secret ID.
-async fn unwrapped(token: &Secret, vault: &Component) -> Result<Secret, ComponentError> {
+async fn unwrap_secret(token: &Secret, vault: &Component) -> Result<Secret, ComponentError> {
     let path = "sys/wrapping/unwrap";
     let response = vault.request(Method::PUT, path, token, None).await?;
     let secret = response["data"]["secret_id"].as_str();

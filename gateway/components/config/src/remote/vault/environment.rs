@@ -78,7 +78,7 @@ fn read_ca_directory(path: String) -> Result<String, EnvironmentError> {
 mod tests {
     use super::*;
 
-    fn client(variables: &[(&str, &str)]) -> Result<HttpClientArguments, EnvironmentError> {
+    fn client_with(variables: &[(&str, &str)]) -> Result<HttpClientArguments, EnvironmentError> {
         http_client(|name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map_or("", |(_, value)| value).to_owned()
@@ -94,7 +94,7 @@ mod tests {
             ("VAULT_CACERT_BYTES", "inline"),
             ("VAULT_CAPATH", path),
         ];
-        let error = client(&all[2..]).unwrap_err();
+        let error = client_with(&all[2..]).unwrap_err();
         assert!(matches!(error, EnvironmentError::EmptyCaPath(_)), "{error}");
         let pem = "-----BEGIN CERTIFICATE-----";
         fs::write(directory.path().join("a.pem"), pem).unwrap();
@@ -102,24 +102,26 @@ mod tests {
             .into_iter()
             .enumerate()
         {
-            let tls = client(&all[from..]).unwrap().tls_config.unwrap();
+            let tls = client_with(&all[from..]).unwrap().tls_config.unwrap();
             assert_eq!((tls.ca_file.as_str(), tls.ca_pem.trim()), expected);
         }
     }
 
     #[test]
     fn vault_proxy_replaces_the_general_proxy_variables() {
-        assert!(client(&[]).unwrap().proxy_from_environment);
-        let client = client(&[("VAULT_HTTP_PROXY", "http://proxy:3128")]).unwrap();
+        assert!(client_with(&[]).unwrap().proxy_from_environment);
+        let client = client_with(&[("VAULT_HTTP_PROXY", "http://proxy:3128")]).unwrap();
         assert_eq!(client.proxy_url, "http://proxy:3128");
         assert!(!client.proxy_from_environment);
     }
 
     #[test]
     fn invalid_skip_verify_is_an_error() {
-        let tls = client(&[("VAULT_SKIP_VERIFY", "1")]).unwrap().tls_config;
+        let tls = client_with(&[("VAULT_SKIP_VERIFY", "1")])
+            .unwrap()
+            .tls_config;
         assert!(tls.unwrap().insecure_skip_verify);
-        let error = client(&[("VAULT_SKIP_VERIFY", "yes")]).unwrap_err();
+        let error = client_with(&[("VAULT_SKIP_VERIFY", "yes")]).unwrap_err();
         assert!(error.to_string().contains("VAULT_SKIP_VERIFY \"yes\""));
     }
 }

@@ -44,13 +44,13 @@ mod tests {
 
     use super::*;
 
-    fn lease(seconds: u64, renewable: bool) -> Option<Lease> {
+    fn parse_lease(seconds: u64, renewable: bool) -> Option<Lease> {
         Lease::from_response(&json!({"auth": {"lease_duration": seconds, "renewable": renewable}}))
     }
 
     #[tokio::test(start_paused = true)]
     async fn renewal_is_attempted_until_the_token_expires() {
-        let lease = lease(90, true).unwrap();
+        let lease = parse_lease(90, true).unwrap();
         let mut delays = Vec::new();
         while let Some(delay) = lease.renewal_delay() {
             delays.push(delay.as_secs());
@@ -64,7 +64,7 @@ mod tests {
 
     #[tokio::test]
     async fn batch_and_root_tokens_are_not_renewed() {
-        assert_eq!(lease(90, false).unwrap().renewal_delay(), None);
-        assert_eq!(lease(0, false), None);
+        assert_eq!(parse_lease(90, false).unwrap().renewal_delay(), None);
+        assert_eq!(parse_lease(0, false), None);
     }
 }

@@ -4,21 +4,30 @@ use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
 use kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 
-use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
+use super::{
+    super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::shared_labels,
+};
 
 /// Returns the service with the same name as the endpoints.
-pub(super) fn service<'w>(world: &'w ClusterObjects, endpoints: &Endpoints) -> Option<&'w Service> {
+pub(super) fn find_service<'w>(
+    world: &'w ClusterObjects,
+    endpoints: &Endpoints,
+) -> Option<&'w Service> {
     let metadata = &endpoints.metadata;
     world.service(namespace(metadata), name(metadata))
 }
 
 /// Adds the targets of an Endpoints object.
-pub(super) fn add(world: &ClusterObjects, endpoints: &Endpoints, targets: &mut Vec<Target>) {
+pub(super) fn add_targets(
+    world: &ClusterObjects,
+    endpoints: &Endpoints,
+    targets: &mut Vec<Target>,
+) {
     let namespace = namespace(&endpoints.metadata);
     let mut common = TargetLabelBuilder::default();
     common.set("namespace", namespace);
-    if let Some(service) = service(world, endpoints) {
-        common = common.and(&labels(service));
+    if let Some(service) = find_service(world, endpoints) {
+        common = common.and(&shared_labels(service));
     }
     common.set_object("endpoints", &endpoints.metadata);
     world.attach_namespace(&mut common, namespace);

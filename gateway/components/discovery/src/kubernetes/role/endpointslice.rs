@@ -8,26 +8,35 @@ use k8s_openapi::api::{
 };
 use kubernetes::labels::{TargetLabelBuilder, namespace, text};
 
-use super::{super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::labels};
+use super::{
+    super::cluster_objects::ClusterObjects, ports::CoveredPodPorts, service::shared_labels,
+};
 
 /// The label that names the service of a slice.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// Returns the service of a slice.
-pub(super) fn service<'w>(world: &'w ClusterObjects, slice: &EndpointSlice) -> Option<&'w Service> {
+pub(super) fn find_service<'w>(
+    world: &'w ClusterObjects,
+    slice: &EndpointSlice,
+) -> Option<&'w Service> {
     let marks = slice.metadata.labels.as_ref()?;
     world.service(namespace(&slice.metadata), marks.get(SERVICE_NAME)?)
 }
 
 /// Adds the targets of a slice.
-pub(super) fn add(world: &ClusterObjects, slice: &EndpointSlice, targets: &mut Vec<Target>) {
+pub(super) fn add_targets(
+    world: &ClusterObjects,
+    slice: &EndpointSlice,
+    targets: &mut Vec<Target>,
+) {
     let namespace = namespace(&slice.metadata);
     let mut common = TargetLabelBuilder::default();
     common.set("namespace", namespace);
     common.set("endpointslice_address_type", &slice.address_type);
     common.set_object("endpointslice", &slice.metadata);
-    if let Some(service) = service(world, slice) {
-        common = common.and(&labels(service));
+    if let Some(service) = find_service(world, slice) {
+        common = common.and(&shared_labels(service));
         if is_secondary(service, slice) {
             return;
         }
@@ -38,7 +47,7 @@ pub(super) fn add(world: &ClusterObjects, slice: &EndpointSlice, targets: &mut V
     for endpoint in &slice.endpoints {
         for port in slice.ports.iter().flatten() {
             for address in &endpoint.addresses {
-                let mut labels = of_address(world, address, endpoint, port);
+                let mut labels = address_labels(world, address, endpoint, port);
                 if let Some(pod) = world.pod(endpoint.target_ref.as_ref()) {
                     labels = pods.meet(pod, port.port, None, &labels);
                 }
@@ -62,7 +71,7 @@ fn is_secondary(service: &Service, slice: &EndpointSlice) -> bool {
     has_two && first.is_some_and(|first| *first != slice.address_type)
 }
 
-fn of_address(
+fn address_labels(
     world: &ClusterObjects,
     address: &str,
     endpoint: &Endpoint,
@@ -79,6 +88,7 @@ fn of_address(
     labels.set_some("endpointslice_port", number);
     let protocol = port.app_protocol.as_deref();
     labels.set_some("endpointslice_port_app_protocol", protocol);
+
     if let Some(conditions) = &endpoint.conditions {
         for (name, condition) in [
             ("ready", conditions.ready),
@@ -89,6 +99,7 @@ fn of_address(
             labels.set_some(&name, condition.map(|condition| condition.to_string()));
         }
     }
+
     let hostname = endpoint.hostname.as_deref();
     labels.set_some("endpointslice_endpoint_hostname", hostname);
     if let Some(target) = &endpoint.target_ref {
@@ -104,6 +115,7 @@ fn of_address(
         let present = format!("endpointslice_endpoint_topology_present_{name}");
         labels.set(&present, "true");
     }
+
     let target = endpoint.target_ref.as_ref();
     let as_node = target.filter(|target| target.kind.as_deref() == Some("Node"));
     let as_node = as_node.map(|target| text(&target.name));

@@ -7,7 +7,7 @@ use kubernetes::labels::{TargetLabelBuilder, namespace, text};
 use super::super::cluster_objects::ClusterObjects;
 
 /// Adds a target for each path.
-pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<Target>) {
+pub(super) fn add_targets(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<Target>) {
     let Some(spec) = &ingress.spec else {
         return;
     };
@@ -22,8 +22,8 @@ pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<T
         let mut of_host = common.clone();
         of_host.set_address(host);
         of_host.set("ingress_host", host);
-        of_host.set("ingress_scheme", scheme(spec, host));
-        for path in paths(rule) {
+        of_host.set("ingress_scheme", host_scheme(spec, host));
+        for path in rule_paths(rule) {
             let mut labels = of_host.clone();
             labels.set("ingress_path", path);
             targets.push(labels.into_target());
@@ -31,9 +31,12 @@ pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<T
     }
 }
 
-fn scheme(spec: &IngressSpec, host: &str) -> &'static str {
+fn host_scheme(spec: &IngressSpec, host: &str) -> &'static str {
     let encrypted = spec.tls.iter().flatten().flat_map(|tls| &tls.hosts);
-    if encrypted.flatten().any(|pattern| matches(pattern, host)) {
+    if encrypted
+        .flatten()
+        .any(|pattern| matches_host(pattern, host))
+    {
         "https"
     } else {
         "http"
@@ -41,7 +44,7 @@ fn scheme(spec: &IngressSpec, host: &str) -> &'static str {
 }
 
 /// Returns the paths of a rule. A rule without paths matches `/`.
-fn paths(rule: &IngressRule) -> Vec<&str> {
+fn rule_paths(rule: &IngressRule) -> Vec<&str> {
     let Some(http) = &rule.http else {
         return vec!["/"];
     };
@@ -52,8 +55,9 @@ fn paths(rule: &IngressRule) -> Vec<&str> {
 }
 
 /// Whether a host matches a TLS host pattern. `*` matches the first label.
-fn matches(pattern: &str, host: &str) -> bool {
-    let (mut wanted, mut found) = (pattern.split('.'), host.split('.'));
+fn matches_host(pattern: &str, host: &str) -> bool {
+    let mut wanted = pattern.split('.');
+    let mut found = host.split('.');
     let is_wild = wanted.next() == Some("*") && found.next().is_some();
     pattern == host || (is_wild && wanted.eq(found))
 }

@@ -75,47 +75,48 @@ impl DiscoveryRole {
             is_chosen(namespace(metadata), &value)
         };
         let itself = |metadata: &ObjectMeta| fits(metadata, Some(metadata));
+
         let mut targets = Vec::new();
         match self {
             Self::Endpoints => {
-                for found in world.endpoints.values() {
-                    let service = endpoints::service(world, found);
-                    if fits(&found.metadata, service.map(|service| &service.metadata)) {
-                        endpoints::add(world, found, &mut targets);
+                for object in world.endpoints.values() {
+                    let service = endpoints::find_service(world, object);
+                    if fits(&object.metadata, service.map(|service| &service.metadata)) {
+                        endpoints::add_targets(world, object, &mut targets);
                     }
                 }
             }
             Self::EndpointSlice => {
-                for found in world.slices.values() {
-                    let service = endpointslice::service(world, found);
-                    if fits(&found.metadata, service.map(|service| &service.metadata)) {
-                        endpointslice::add(world, found, &mut targets);
+                for object in world.slices.values() {
+                    let service = endpointslice::find_service(world, object);
+                    if fits(&object.metadata, service.map(|service| &service.metadata)) {
+                        endpointslice::add_targets(world, object, &mut targets);
                     }
                 }
             }
             Self::Ingress => {
                 let ingresses = world.ingresses.values();
-                for found in ingresses.filter(|found| itself(&found.metadata)) {
-                    ingress::add(world, found, &mut targets);
+                for object in ingresses.filter(|object| itself(&object.metadata)) {
+                    ingress::add_targets(world, object, &mut targets);
                 }
             }
             Self::Node => {
                 let nodes = world.nodes.iter().flatten().map(|(_, node)| node);
                 let nodes = nodes.filter(|node| itself(&node.metadata));
-                targets.extend(nodes.filter_map(|node| node::target(node)));
+                targets.extend(nodes.filter_map(|node| node::to_target(node)));
             }
             Self::Pod => {
                 let pods = world.pods.values();
                 let fits =
                     |pod: &CachedPod| is_chosen(&pod.namespace, &|name| pod.labels.get(name));
-                for found in pods.filter(|found| fits(found)) {
-                    pod::add(world, found, &mut targets);
+                for object in pods.filter(|object| fits(object)) {
+                    pod::add_targets(world, object, &mut targets);
                 }
             }
             Self::Service => {
                 let services = world.services.values();
-                for found in services.filter(|found| itself(&found.metadata)) {
-                    service::add(world, found, &mut targets);
+                for object in services.filter(|object| itself(&object.metadata)) {
+                    service::add_targets(world, object, &mut targets);
                 }
             }
         }
@@ -126,7 +127,7 @@ impl DiscoveryRole {
 /// Returns a pod's targets without node or namespace metadata.
 pub(crate) fn of_pod(pod: &CachedPod) -> Vec<Target> {
     let mut targets = Vec::new();
-    pod::add(&ClusterObjects::default(), pod, &mut targets);
+    pod::add_targets(&ClusterObjects::default(), pod, &mut targets);
     targets
 }
 

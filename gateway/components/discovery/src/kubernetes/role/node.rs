@@ -17,7 +17,7 @@ const BEST_FIRST: [&str; 6] = [
 ];
 
 /// Converts a node to a target. Returns `None` if it has no address.
-pub(super) fn target(node: &Node) -> Option<Target> {
+pub(super) fn to_target(node: &Node) -> Option<Target> {
     let status = node.status.as_ref()?;
     let mut addresses = BTreeMap::new();
     for address in status.addresses.iter().flatten() {

@@ -29,34 +29,35 @@ impl PodTargetCache {
         self.0.retain(|key, _| world.pods.contains_key(key));
         let mut targets = Vec::new();
         for (key, pod) in &world.pods {
-            let node = around(&world.nodes, &pod.node);
-            let namespace = around(&world.namespaces, &pod.namespace);
-            let known = self.0.get(key).filter(|known| {
-                Arc::ptr_eq(&known.pod, pod)
-                    && is_same(&known.node, &node)
-                    && is_same(&known.namespace, &namespace)
+            let node = find_attached(&world.nodes, &pod.node);
+            let namespace = find_attached(&world.namespaces, &pod.namespace);
+            let cached = self.0.get(key).filter(|cached| {
+                Arc::ptr_eq(&cached.pod, pod)
+                    && is_same(&cached.node, &node)
+                    && is_same(&cached.namespace, &namespace)
             });
-            if let Some(known) = known {
-                targets.extend(known.targets.iter().cloned());
+            if let Some(cached) = cached {
+                targets.extend(cached.targets.iter().cloned());
                 continue;
             }
-            let mut made = Vec::new();
-            add(world, pod, &mut made);
-            targets.extend(made.iter().cloned());
-            let remembered = CachedTargets {
+
+            let mut pod_targets = Vec::new();
+            add_targets(world, pod, &mut pod_targets);
+            targets.extend(pod_targets.iter().cloned());
+            let entry = CachedTargets {
                 pod: pod.clone(),
                 node,
                 namespace,
-                targets: made,
+                targets: pod_targets,
             };
-            self.0.insert(key.clone(), remembered);
+            self.0.insert(key.clone(), entry);
         }
         targets
     }
 }
 
 /// Looks up a node or namespace, if that kind is attached.
-fn around<K>(objects: &Option<Objects<K>>, name: &str) -> Option<Arc<K>> {
+fn find_attached<K>(objects: &Option<Objects<K>>, name: &str) -> Option<Arc<K>> {
     let found = objects.as_ref()?.get(&join("", name));
     found.cloned()
 }
@@ -70,30 +71,33 @@ fn is_same<T>(one: &Option<Arc<T>>, other: &Option<Arc<T>>) -> bool {
 }
 
 /// Adds the targets of a pod.
-pub(super) fn add(world: &ClusterObjects, pod: &CachedPod, targets: &mut Vec<Target>) {
+pub(super) fn add_targets(world: &ClusterObjects, pod: &CachedPod, targets: &mut Vec<Target>) {
     // With a node selector, skip pods on other nodes.
     let is_elsewhere = world.nodes.is_some() && world.node(&pod.node).is_none();
     if pod.ip.is_empty() || is_elsewhere {
         return;
     }
+
     let mut common = labels(pod);
     common.set("namespace", &*pod.namespace);
     world.attach_node(&mut common, Some(&pod.node));
     world.attach_namespace(&mut common, &pod.namespace);
+
     for container in &pod.containers {
-        let mut of_container = common.clone();
-        of_container.set("pod_container_name", &*container.name);
-        of_container.set("pod_container_id", &*container.id);
-        of_container.set("pod_container_image", &*container.image);
-        of_container.set("pod_container_init", container.is_init.to_string());
+        let mut container_labels = common.clone();
+        container_labels.set("pod_container_name", &*container.name);
+        container_labels.set("pod_container_id", &*container.id);
+        container_labels.set("pod_container_image", &*container.image);
+        container_labels.set("pod_container_init", container.is_init.to_string());
         if container.ports.is_empty() {
             // The user adds the port by relabeling.
-            of_container.set_address(&*pod.ip);
-            targets.push(of_container.into_target());
+            container_labels.set_address(&*pod.ip);
+            targets.push(container_labels.into_target());
             continue;
         }
+
         for port in &container.ports {
-            let mut labels = of_container.clone();
+            let mut labels = container_labels.clone();
             labels.set_address(join_host_port(&pod.ip, port.number));
             labels.set("pod_container_port_number", port.number.to_string());
             labels.set("pod_container_port_name", &*port.name);

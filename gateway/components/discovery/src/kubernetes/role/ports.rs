@@ -32,7 +32,7 @@ impl<'a> CoveredPodPorts<'a> {
         for container in &pod.containers {
             let mut its_ports = container.ports.iter();
             if let Some(found) = its_ports.find(|its| Some(its.number) == port) {
-                describe(&mut labels, container, found);
+                add_port_labels(&mut labels, container, found);
                 if let Some(protocol) = endpoint_protocol {
                     labels.set("pod_container_port_protocol", protocol);
                 }
@@ -52,7 +52,7 @@ impl<'a> CoveredPodPorts<'a> {
                 for port in ports.filter(|port| !met.contains(&port.number)) {
                     let mut labels = common.clone();
                     labels.set_address(join_host_port(&pod.ip, port.number));
-                    describe(&mut labels, container, port);
+                    add_port_labels(&mut labels, container, port);
                     targets.push(labels.and(&pod::labels(pod)).into_target());
                 }
             }
@@ -60,7 +60,11 @@ impl<'a> CoveredPodPorts<'a> {
     }
 }
 
-fn describe(labels: &mut TargetLabelBuilder, container: &CachedContainer, port: &CachedPort) {
+fn add_port_labels(
+    labels: &mut TargetLabelBuilder,
+    container: &CachedContainer,
+    port: &CachedPort,
+) {
     labels.set("pod_container_name", &*container.name);
     labels.set("pod_container_image", &*container.image);
     labels.set("pod_container_port_name", &*port.name);

@@ -7,7 +7,7 @@ use kubernetes::labels::{TargetLabelBuilder, name, namespace, text};
 use super::super::cluster_objects::ClusterObjects;
 
 /// Returns the labels shared by all targets of a service.
-pub(super) fn labels(service: &Service) -> TargetLabelBuilder {
+pub(super) fn shared_labels(service: &Service) -> TargetLabelBuilder {
     let mut labels = TargetLabelBuilder::default();
     labels.set("namespace", namespace(&service.metadata));
     labels.set_object("service", &service.metadata);
@@ -15,12 +15,13 @@ pub(super) fn labels(service: &Service) -> TargetLabelBuilder {
 }
 
 /// Adds a target for each port.
-pub(super) fn add(world: &ClusterObjects, service: &Service, targets: &mut Vec<Target>) {
+pub(super) fn add_targets(world: &ClusterObjects, service: &Service, targets: &mut Vec<Target>) {
     let Some(spec) = &service.spec else {
         return;
     };
-    let mut common = labels(service);
-    let (name, namespace) = (name(&service.metadata), namespace(&service.metadata));
+    let mut common = shared_labels(service);
+    let name = name(&service.metadata);
+    let namespace = namespace(&service.metadata);
     world.attach_namespace(&mut common, namespace);
     let kind = text(&spec.type_);
     common.set("service_type", kind);

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn objects<K: Cacheable>(objects: Value) -> Objects<K> {
+fn parse_objects<K: Cacheable>(objects: Value) -> Objects<K> {
     let objects: Vec<K::Object> = serde_json::from_value(objects).unwrap();
     objects.into_iter().map(keyed::<K>).collect()
 }
 
 /// A pod with two containers with a port, one without, and an init container.
-fn pod() -> Value {
+fn sample_pod() -> Value {
     json!({
         "metadata": {
             "name": "web-1", "namespace": "shop", "uid": "u1",
@@ -46,7 +46,7 @@ fn pod() -> Value {
     })
 }
 
-fn node() -> Value {
+fn sample_node() -> Value {
     json!({
         "metadata": { "name": "n1", "labels": { "zone": "a" } },
         "spec": { "providerID": "cloud://n1" },
@@ -62,7 +62,7 @@ fn node() -> Value {
     })
 }
 
-fn service() -> Value {
+fn sample_service() -> Value {
     json!({
         "metadata": { "name": "web", "namespace": "shop", "annotations": { "scrape": "yes" } },
         "spec": {
@@ -72,22 +72,22 @@ fn service() -> Value {
     })
 }
 
-fn namespace() -> Value {
+fn sample_namespace() -> Value {
     json!({ "metadata": { "name": "shop", "labels": { "team": "red" } } })
 }
 
-fn world() -> ClusterObjects {
+fn sample_cluster() -> ClusterObjects {
     ClusterObjects {
-        pods: objects(json!([pod()])),
-        services: objects(json!([service()])),
+        pods: parse_objects(json!([sample_pod()])),
+        services: parse_objects(json!([sample_service()])),
         ..ClusterObjects::default()
     }
 }
 
 fn with_metadata(world: ClusterObjects) -> ClusterObjects {
     ClusterObjects {
-        nodes: Some(objects(json!([node()]))),
-        namespaces: Some(objects(json!([namespace()]))),
+        nodes: Some(parse_objects(json!([sample_node()]))),
+        namespaces: Some(parse_objects(json!([sample_namespace()]))),
         ..world
     }
 }
@@ -95,7 +95,7 @@ fn with_metadata(world: ClusterObjects) -> ClusterObjects {
 type LabelMap = BTreeMap<String, String>;
 
 /// Returns the targets sorted by address, without the `__meta_kubernetes_` prefix.
-fn targets(role: DiscoveryRole, world: &ClusterObjects) -> Vec<LabelMap> {
+fn sorted_targets(role: DiscoveryRole, world: &ClusterObjects) -> Vec<LabelMap> {
     let mut targets = role.targets(world);
     targets.sort();
     let shown = |target: &Target| -> LabelMap {
@@ -108,7 +108,7 @@ fn targets(role: DiscoveryRole, world: &ClusterObjects) -> Vec<LabelMap> {
     targets.iter().map(shown).collect()
 }
 
-fn shown(labels: &[(&str, &str)]) -> LabelMap {
+fn label_map(labels: &[(&str, &str)]) -> LabelMap {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     labels.iter().map(owned).collect()
 }
@@ -136,14 +136,14 @@ const OF_SERVICE: [(&str, &str); 3] = [
     ("service_annotationpresent_scrape", "true"),
 ];
 
-fn joined(parts: &[&[(&str, &str)]]) -> LabelMap {
-    shown(&parts.concat())
+fn merge_labels(parts: &[&[(&str, &str)]]) -> LabelMap {
+    label_map(&parts.concat())
 }
 
 #[test]
 fn node_target_uses_preferred_address() {
-    let found = targets(DiscoveryRole::Node, &with_metadata(world()));
-    let expected = shown(&[
+    let targets = sorted_targets(DiscoveryRole::Node, &with_metadata(sample_cluster()));
+    let expected = label_map(&[
         ("__address__", "10.0.0.1:10250"),
         ("instance", "n1"),
         ("node_name", "n1"),
@@ -154,13 +154,13 @@ fn node_target_uses_preferred_address() {
         ("node_address_Hostname", "n1.local"),
         ("node_address_InternalIP", "10.0.0.1"),
     ]);
-    assert_eq!(found, [expected]);
+    assert_eq!(targets, [expected]);
     let nowhere = json!([{ "metadata": { "name": "n2" }, "status": {} }]);
     let world = ClusterObjects {
-        nodes: Some(objects(nowhere)),
+        nodes: Some(parse_objects(nowhere)),
         ..ClusterObjects::default()
     };
-    assert!(targets(DiscoveryRole::Node, &world).is_empty());
+    assert!(sorted_targets(DiscoveryRole::Node, &world).is_empty());
 }
 
 #[test]
@@ -175,38 +175,43 @@ fn service_has_one_target_per_port() {
         ("service_port_number", "80"),
         ("service_port_protocol", "TCP"),
     ];
-    let expected = joined(&[&common, &OF_SERVICE]);
-    assert_eq!(targets(DiscoveryRole::Service, &world()), [expected]);
+    let expected = merge_labels(&[&common, &OF_SERVICE]);
+    assert_eq!(
+        sorted_targets(DiscoveryRole::Service, &sample_cluster()),
+        [expected]
+    );
+
     let team = [
         ("namespace_label_team", "red"),
         ("namespace_labelpresent_team", "true"),
     ];
-    let with_team = joined(&[&common, &OF_SERVICE, &team]);
+    let with_team = merge_labels(&[&common, &OF_SERVICE, &team]);
     assert_eq!(
-        targets(DiscoveryRole::Service, &with_metadata(world())),
+        sorted_targets(DiscoveryRole::Service, &with_metadata(sample_cluster())),
         [with_team]
     );
-    let mut external = service();
+
+    let mut external = sample_service();
     external["spec"]["type"] = "ExternalName".into();
     external["spec"]["externalName"] = "web.example.com".into();
     let world = ClusterObjects {
-        services: objects(json!([external])),
+        services: parse_objects(json!([external])),
         ..ClusterObjects::default()
     };
-    let found = targets(DiscoveryRole::Service, &world).remove(0);
-    assert_eq!(found["service_external_name"], "web.example.com");
-    assert!(!found.contains_key("service_cluster_ip"));
+    let targets = sorted_targets(DiscoveryRole::Service, &world).remove(0);
+    assert_eq!(targets["service_external_name"], "web.example.com");
+    assert!(!targets.contains_key("service_cluster_ip"));
 }
 
 #[test]
 fn pod_has_one_target_per_container_port() {
-    let found = targets(DiscoveryRole::Pod, &world());
-    let places: Vec<_> = found
+    let targets = sorted_targets(DiscoveryRole::Pod, &sample_cluster());
+    let addresses: Vec<_> = targets
         .iter()
         .map(|target| (&*target["__address__"], &*target["pod_container_name"]))
         .collect();
     assert_eq!(
-        places,
+        addresses,
         [
             ("10.1.0.1", "before"),
             ("10.1.0.1", "quiet"),
@@ -225,11 +230,11 @@ fn pod_has_one_target_per_container_port() {
         ("pod_container_port_number", "8080"),
         ("pod_container_port_protocol", "TCP"),
     ];
-    assert_eq!(found[2], joined(&[&of_container, &OF_POD]));
-    assert_eq!(found[0]["pod_container_init"], "true");
-    assert_eq!(found[0]["pod_container_id"], "");
+    assert_eq!(targets[2], merge_labels(&[&of_container, &OF_POD]));
+    assert_eq!(targets[0]["pod_container_init"], "true");
+    assert_eq!(targets[0]["pod_container_id"], "");
 
-    let attached = targets(DiscoveryRole::Pod, &with_metadata(world()));
+    let attached = sorted_targets(DiscoveryRole::Pod, &with_metadata(sample_cluster()));
     assert_eq!(attached.len(), 4);
     assert_eq!(attached[0]["node_label_zone"], "a");
     assert_eq!(attached[0]["node_name"], "n1");
@@ -237,16 +242,16 @@ fn pod_has_one_target_per_container_port() {
     // The node selector excludes the pod's node.
     let elsewhere = ClusterObjects {
         nodes: Some(Objects::new()),
-        ..world()
+        ..sample_cluster()
     };
-    assert!(targets(DiscoveryRole::Pod, &elsewhere).is_empty());
-    let mut starting = pod();
+    assert!(sorted_targets(DiscoveryRole::Pod, &elsewhere).is_empty());
+    let mut starting = sample_pod();
     starting["status"]["podIP"] = Value::Null;
     let starting = ClusterObjects {
-        pods: objects(json!([starting])),
+        pods: parse_objects(json!([starting])),
         ..ClusterObjects::default()
     };
-    assert!(targets(DiscoveryRole::Pod, &starting).is_empty());
+    assert!(sorted_targets(DiscoveryRole::Pod, &starting).is_empty());
 }
 
 #[test]
@@ -262,10 +267,10 @@ fn endpoints_include_other_pod_ports() {
         }],
     }]);
     let world = ClusterObjects {
-        endpoints: objects(endpoints),
-        ..world()
+        endpoints: parse_objects(endpoints),
+        ..sample_cluster()
     };
-    let found = targets(DiscoveryRole::Endpoints, &world);
+    let targets = sorted_targets(DiscoveryRole::Endpoints, &world);
     let common = [
         ("namespace", "shop"),
         ("endpoints_name", "web"),
@@ -287,8 +292,11 @@ fn endpoints_include_other_pod_ports() {
         ("pod_container_port_number", "8080"),
         ("pod_container_port_protocol", "TCP"),
     ];
-    assert_eq!(found.len(), 3);
-    assert_eq!(found[0], joined(&[&common, &address, &OF_POD, &OF_SERVICE]));
+    assert_eq!(targets.len(), 3);
+    assert_eq!(
+        targets[0],
+        merge_labels(&[&common, &address, &OF_POD, &OF_SERVICE])
+    );
     let other = [
         ("__address__", "10.1.0.1:9100"),
         ("pod_container_name", "extra"),
@@ -298,11 +306,14 @@ fn endpoints_include_other_pod_ports() {
         ("pod_container_port_number", "9100"),
         ("pod_container_port_protocol", "TCP"),
     ];
-    assert_eq!(found[1], joined(&[&common, &other, &OF_POD, &OF_SERVICE]));
-    assert_eq!(found[2]["endpoint_ready"], "false");
-    assert_eq!(found[2]["endpoint_hostname"], "late");
+    assert_eq!(
+        targets[1],
+        merge_labels(&[&common, &other, &OF_POD, &OF_SERVICE])
+    );
+    assert_eq!(targets[2]["endpoint_ready"], "false");
+    assert_eq!(targets[2]["endpoint_hostname"], "late");
 
-    let attached = targets(DiscoveryRole::Endpoints, &with_metadata(world));
+    let attached = sorted_targets(DiscoveryRole::Endpoints, &with_metadata(world));
     let zones: Vec<_> = attached
         .iter()
         .map(|target| target.get("node_label_zone").map(String::as_str))
@@ -326,21 +337,26 @@ fn secondary_ip_family_slices_are_skipped() {
             }],
         })
     };
-    let mut dual = service();
+
+    let mut dual = sample_service();
     dual["spec"]["ipFamilyPolicy"] = "PreferDualStack".into();
     dual["spec"]["ipFamilies"] = json!(["IPv4", "IPv6"]);
     let slices = json!([slice("IPv4", "10.1.0.1"), slice("IPv6", "fd00::1")]);
     let single = ClusterObjects {
-        slices: objects(slices.clone()),
-        ..world()
+        slices: parse_objects(slices.clone()),
+        ..sample_cluster()
     };
-    assert_eq!(targets(DiscoveryRole::EndpointSlice, &single).len(), 4);
+    assert_eq!(
+        sorted_targets(DiscoveryRole::EndpointSlice, &single).len(),
+        4
+    );
+
     let world = ClusterObjects {
-        slices: objects(slices),
-        services: objects(json!([dual])),
-        ..world()
+        slices: parse_objects(slices),
+        services: parse_objects(json!([dual])),
+        ..sample_cluster()
     };
-    let found = targets(DiscoveryRole::EndpointSlice, &world);
+    let targets = sorted_targets(DiscoveryRole::EndpointSlice, &world);
     let own = [
         ("__address__", "10.1.0.1:8080"),
         ("namespace", "shop"),
@@ -377,10 +393,11 @@ fn secondary_ip_family_slices_are_skipped() {
         ("pod_container_port_number", "8080"),
         ("pod_container_port_protocol", "TCP"),
     ];
-    assert_eq!(found.len(), 2);
-    assert_eq!(found[0], joined(&[&own, &OF_POD, &OF_SERVICE]));
-    assert_eq!(found[1]["__address__"], "10.1.0.1:9100");
-    assert!(!found[1].contains_key("endpointslice_port"));
+
+    assert_eq!(targets.len(), 2);
+    assert_eq!(targets[0], merge_labels(&[&own, &OF_POD, &OF_SERVICE]));
+    assert_eq!(targets[1]["__address__"], "10.1.0.1:9100");
+    assert!(!targets[1].contains_key("endpointslice_port"));
 }
 
 #[test]
@@ -400,12 +417,13 @@ fn ingress_has_one_target_per_path() {
             ],
         },
     }]);
+
     let world = ClusterObjects {
-        ingresses: objects(ingress),
+        ingresses: parse_objects(ingress),
         ..ClusterObjects::default()
     };
     let target = |host, scheme, path| {
-        shown(&[
+        label_map(&[
             ("__address__", host),
             ("namespace", "shop"),
             ("ingress_name", "front"),
@@ -415,8 +433,9 @@ fn ingress_has_one_target_per_path() {
             ("ingress_path", path),
         ])
     };
+
     assert_eq!(
-        targets(DiscoveryRole::Ingress, &world),
+        sorted_targets(DiscoveryRole::Ingress, &world),
         [
             target("a.b.example.com", "http", "/"),
             target("shop.example.com", "https", "/"),

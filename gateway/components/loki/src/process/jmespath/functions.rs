@@ -79,7 +79,7 @@ pub(super) enum FunctionArgument<'n> {
 ///
 /// # Errors
 /// Fails if the function is unknown or the number is wrong.
-pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, CallError> {
+pub(super) fn find_function(name: &str, arguments: usize) -> Result<&'static str, CallError> {
     let known = FUNCTIONS.iter().find(|(known, ..)| *known == name);
     let (name, least, most) = known.ok_or_else(|| CallError::Unknown(name.to_owned()))?;
     if (*least..=*most).contains(&arguments) {
@@ -90,8 +90,8 @@ pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, CallErr
 }
 
 /// Calls a function. Returns `None` if an argument has the wrong type.
-pub(super) fn call(name: &str, given: &[FunctionArgument<'_>]) -> Option<Json> {
-    let given = match given {
+pub(super) fn call_function(name: &str, arguments: &[FunctionArgument<'_>]) -> Option<Json> {
+    let arguments = match arguments {
         [FunctionArgument::Value(items), FunctionArgument::By(by)] => {
             return call_by(name, items, by);
         }
@@ -99,13 +99,14 @@ pub(super) fn call(name: &str, given: &[FunctionArgument<'_>]) -> Option<Json> {
             let found = items.as_array()?.iter().map(|item| by.eval(item));
             return found.collect::<Option<Vec<_>>>().map(Json::Array);
         }
-        given => given.iter().map(|argument| match argument {
+        arguments => arguments.iter().map(|argument| match argument {
             FunctionArgument::Value(value) => Some(value),
             FunctionArgument::By(_) => None,
         }),
     };
-    let given = given.collect::<Option<Vec<_>>>()?;
-    match (name, &given[..]) {
+    let arguments = arguments.collect::<Option<Vec<_>>>()?;
+
+    match (name, &arguments[..]) {
         ("merge", objects) => {
             let objects = objects.iter().map(|object| object.as_object());
             let objects = objects.collect::<Option<Vec<_>>>()?;
@@ -127,11 +128,11 @@ pub(super) fn call(name: &str, given: &[FunctionArgument<'_>]) -> Option<Json> {
         (_, [value]) => call_one(name, value),
         (_, [text, ..]) if text.is_array() && name == "contains" => {
             let mut items = text.as_array()?.iter();
-            Some(items.any(|item| is_equal(item, given[1])).into())
+            Some(items.any(|item| is_equal(item, arguments[1])).into())
         }
-        ("join", [between, texts]) => {
-            let texts = list(texts, Json::as_str)?;
-            Some(texts.join(between.as_str()?).into())
+        ("join", [separator, texts]) => {
+            let texts = convert_items(texts, Json::as_str)?;
+            Some(texts.join(separator.as_str()?).into())
         }
         (_, [text, rest @ ..]) => call_text(name, text.as_str()?, rest),
         _ => None,
@@ -157,24 +158,26 @@ fn call_by(name: &str, items: &Json, by: &JmesPathNode) -> Option<Json> {
             Json::Object(groups)
         });
     }
+
     if items.len() > 1 {
         // Keys must be all numbers or all strings.
-        order(&keys)?;
+        check_sortable(&keys)?;
     }
-    let mut places: Vec<usize> = (0..items.len()).collect();
-    places.sort_by(|one, other| compare(&keys[*one], &keys[*other]));
-    let same = |first: &usize, at: &usize| compare(&keys[*first], &keys[*at]).is_eq();
-    let place = match name {
-        "sort_by" => return Some(places.iter().map(|at| items[*at].clone()).collect()),
-        "min_by" => places.first(),
+
+    let mut indices: Vec<usize> = (0..items.len()).collect();
+    indices.sort_by(|one, other| compare_values(&keys[*one], &keys[*other]));
+    let same = |first: &usize, at: &usize| compare_values(&keys[*first], &keys[*at]).is_eq();
+    let chosen = match name {
+        "sort_by" => return Some(indices.iter().map(|at| items[*at].clone()).collect()),
+        "min_by" => indices.first(),
         // The first of the largest elements.
         "max_by" => {
-            let last = places.last();
-            last.and_then(|last| places.iter().find(|at| same(last, at)))
+            let last = indices.last();
+            last.and_then(|last| indices.iter().find(|at| same(last, at)))
         }
         _ => return None,
     };
-    Some(place.map_or(Json::Null, |at| items[*at].clone()))
+    Some(chosen.map_or(Json::Null, |at| items[*at].clone()))
 }
 
 /// Functions with one argument.
@@ -183,9 +186,12 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
         "abs" => value.as_f64()?.abs().into(),
         "ceil" => value.as_f64()?.ceil().into(),
         "floor" => value.as_f64()?.floor().into(),
-        "sum" => list(value, Json::as_f64)?.iter().sum::<f64>().into(),
+        "sum" => convert_items(value, Json::as_f64)?
+            .iter()
+            .sum::<f64>()
+            .into(),
         "avg" => {
-            let numbers = list(value, Json::as_f64)?;
+            let numbers = convert_items(value, Json::as_f64)?;
             // The average of an empty list is NaN, which becomes null.
             (numbers.iter().sum::<f64>() / numbers.len() as f64).into()
         }
@@ -207,7 +213,7 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
             value.as_object()?.iter().map(pair).collect()
         }
         "from_items" => {
-            let pairs = list(value, Json::as_array)?.into_iter();
+            let pairs = convert_items(value, Json::as_array)?.into_iter();
             let pairs = pairs.map(|pair| match &pair[..] {
                 [Json::String(name), value] => Some((name.clone(), value.clone())),
                 _ => None,
@@ -216,8 +222,8 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
         }
         "max" | "min" | "sort" => {
             let mut items = value.as_array()?.clone();
-            order(&items)?;
-            items.sort_by(compare);
+            check_sortable(&items)?;
+            items.sort_by(compare_values);
             match name {
                 "max" => items.pop().unwrap_or_default(),
                 "min" => items.into_iter().next().unwrap_or_default(),
@@ -257,8 +263,9 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
 /// Functions whose first argument is a string.
 fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
     let word = |at: usize| rest.get(at).map_or(Some(""), |value| value.as_str());
-    let number = |at: usize| rest.get(at).map(|value| whole(value));
+    let number = |at: usize| rest.get(at).map(|value| to_integer(value));
     let first = word(0);
+
     Some(match name {
         "contains" => first.is_some_and(|part| text.contains(part)).into(),
         "starts_with" => text.starts_with(first?).into(),
@@ -268,12 +275,11 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
                 None => Some(missing),
                 Some(number) => Some(usize::try_from(number?.max(0)).ok()?.min(text.len())),
             };
-            let (start, end) = (bound(1, 0)?, bound(2, text.len())?);
+            let start = bound(1, 0)?;
+            let end = bound(2, text.len())?;
             // Matches start on character boundaries, so rounding misses none.
-            let (start, end) = (
-                text.ceil_char_boundary(start),
-                text.floor_char_boundary(end),
-            );
+            let start = text.ceil_char_boundary(start);
+            let end = text.floor_char_boundary(end);
             let part = first?;
             let within = text.get(start..end).filter(|_| !part.is_empty());
             let found = within.and_then(|within| match name {
@@ -283,7 +289,7 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
             found.map(|at| start + at).into()
         }
         "pad_left" | "pad_right" => {
-            let width = usize::try_from(whole(rest.first()?)?).ok()?;
+            let width = usize::try_from(to_integer(rest.first()?)?).ok()?;
             let pad = match rest.get(1) {
                 None => " ",
                 Some(pad) => pad.as_str().filter(|pad| pad.len() <= 1)?,
@@ -310,28 +316,28 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
                 _ if text.is_empty() => Json::Array(Vec::new()),
                 // Split into characters.
                 "" => {
-                    let places = text.char_indices().map(|(at, _)| at).skip(1);
-                    let places: Vec<usize> = places.take(parts - 1).collect();
-                    let starts = [0].into_iter().chain(places.iter().copied());
-                    let ends = places.iter().copied().chain([text.len()]);
+                    let boundaries = text.char_indices().map(|(at, _)| at).skip(1);
+                    let boundaries: Vec<usize> = boundaries.take(parts - 1).collect();
+                    let starts = [0].into_iter().chain(boundaries.iter().copied());
+                    let ends = boundaries.iter().copied().chain([text.len()]);
                     starts
                         .zip(ends)
                         .map(|(start, end)| &text[start..end])
                         .collect()
                 }
-                between => text.splitn(parts, between).collect(),
+                separator => text.splitn(parts, separator).collect(),
             }
         }
         "trim" | "trim_left" | "trim_right" => {
-            let letters = first?;
-            let goes = |letter: char| match letters {
-                "" => letter.is_whitespace(),
-                letters => letters.contains(letter),
+            let cutset = first?;
+            let is_trimmed = |character: char| match cutset {
+                "" => character.is_whitespace(),
+                cutset => cutset.contains(character),
             };
             match name {
-                "trim" => text.trim_matches(goes),
-                "trim_left" => text.trim_start_matches(goes),
-                _ => text.trim_end_matches(goes),
+                "trim" => text.trim_matches(is_trimmed),
+                "trim_left" => text.trim_start_matches(is_trimmed),
+                _ => text.trim_end_matches(is_trimmed),
             }
             .into()
         }
@@ -340,23 +346,26 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
 }
 
 /// Converts every element of a list, or returns `None` if one has the wrong type.
-fn list<'j, T>(value: &'j Json, of: impl Fn(&'j Json) -> Option<T>) -> Option<Vec<T>> {
-    value.as_array()?.iter().map(of).collect()
+fn convert_items<'j, T>(
+    value: &'j Json,
+    convert: impl Fn(&'j Json) -> Option<T>,
+) -> Option<Vec<T>> {
+    value.as_array()?.iter().map(convert).collect()
 }
 
 /// Converts a number without a fractional part.
-fn whole(value: &Json) -> Option<i64> {
+fn to_integer(value: &Json) -> Option<i64> {
     let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
     Some(number as i64)
 }
 
 /// Checks that the values are sortable: all numbers or all strings.
-fn order(values: &[Json]) -> Option<()> {
+fn check_sortable(values: &[Json]) -> Option<()> {
     let are = |is: fn(&Json) -> bool| values.iter().all(is);
     (are(Json::is_number) || are(Json::is_string)).then_some(())
 }
 
-fn compare(one: &Json, other: &Json) -> Ordering {
+fn compare_values(one: &Json, other: &Json) -> Ordering {
     match (one.as_f64(), other.as_f64()) {
         (Some(one), Some(other)) => one.total_cmp(&other),
         _ => one.as_str().cmp(&other.as_str()),

@@ -49,7 +49,7 @@ pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Translated, Form
 ///
 /// # Errors
 /// If it is not an OTLP logs request.
-pub(super) fn accept(body: &[u8]) -> Result<Accepted, ComponentError> {
+pub(super) fn validate_request(body: &[u8]) -> Result<Accepted, ComponentError> {
     let budget = Budget::for_bodies(body.len() as u64);
     let accepted = protos::accept(Signal::Logs, body, &budget);
     accepted.map_err(ComponentError::from)
@@ -57,7 +57,7 @@ pub(super) fn accept(body: &[u8]) -> Result<Accepted, ComponentError> {
 
 /// Returns the memory, in bytes, that the entries of a validated request need. Resource and scope
 /// attributes are copied into every entry, so a small request can expand greatly.
-pub(super) fn weigh(body: &[u8]) -> u64 {
+pub(super) fn estimate_memory(body: &[u8]) -> u64 {
     let mut weight = body.len() as u64;
     for resource in resources(body) {
         let of_resource = resource.identity().len() as u64 + weigh_pairs(0, resource.attributes());
@@ -87,9 +87,9 @@ fn weigh_pairs<'a>(prefix_bytes: u64, attributes: impl Iterator<Item = Attribute
 }
 
 /// Converts a validated request to streams.
-pub(super) fn read(body: &[u8], now: i64) -> DecodedPush {
+pub(super) fn read_request(body: &[u8], now: i64) -> DecodedPush {
     let streams = resources(body).map(|resource| {
-        let (labels, of_resource) = labels(resource);
+        let (labels, of_resource) = split_attributes(resource);
         let mut entries = Vec::new();
         for scope in resource.scopes() {
             let of_scope = about_scope(scope);
@@ -119,15 +119,16 @@ pub(super) fn read(body: &[u8], now: i64) -> DecodedPush {
 }
 
 /// Splits the attributes of a resource into labels and structured metadata.
-fn labels(resource: Resource<'_>) -> (Labels, Pairs) {
-    let (mut indexed, mut metadata) = (Vec::new(), Vec::new());
+fn split_attributes(resource: Resource<'_>) -> (Labels, Pairs) {
+    let mut indexed = Vec::new();
+    let mut metadata = Vec::new();
     for attribute in resource.attributes() {
         let to = if INDEXED.contains(&attribute.key) {
             &mut indexed
         } else {
             &mut metadata
         };
-        add(to, "", attribute.key, &attribute.value);
+        add_attribute(to, "", attribute.key, &attribute.value);
     }
     let mut labels: Labels = indexed.into_iter().collect();
     let service = labels.service();
@@ -140,15 +141,15 @@ fn labels(resource: Resource<'_>) -> (Labels, Pairs) {
 fn about_scope(scope: Scope<'_>) -> Pairs {
     let mut pairs = Vec::new();
     for attribute in scope.attributes() {
-        add(&mut pairs, "", attribute.key, &attribute.value);
+        add_attribute(&mut pairs, "", attribute.key, &attribute.value);
     }
     let dropped = scope.dropped_attributes_count();
-    put(&mut pairs, "scope_name", scope.name());
-    put(&mut pairs, "scope_version", scope.version());
-    put(
+    push_non_empty(&mut pairs, "scope_name", scope.name());
+    push_non_empty(&mut pairs, "scope_version", scope.version());
+    push_non_empty(
         &mut pairs,
         "scope_dropped_attributes_count",
-        &number(dropped.into()),
+        &format_nonzero(dropped.into()),
     );
     pairs
 }
@@ -159,31 +160,31 @@ fn about_record(record: LogRecord<'_>) -> Pairs {
     for attribute in record.attributes() {
         // The `event_name` field takes precedence over an attribute of that name.
         if event.is_empty() || attribute.key != "event_name" {
-            add(&mut pairs, "", attribute.key, &attribute.value);
+            add_attribute(&mut pairs, "", attribute.key, &attribute.value);
         }
     }
     if record.time_unix_nano() != 0 {
         let observed = record.observed_time_unix_nano();
-        put(&mut pairs, "observed_timestamp", &number(observed));
+        push_non_empty(&mut pairs, "observed_timestamp", &format_nonzero(observed));
     }
     let severity = u64::try_from(record.severity_number()).unwrap_or_default();
-    put(&mut pairs, "severity_number", &number(severity));
-    put(&mut pairs, "severity_text", record.severity_text());
+    push_non_empty(&mut pairs, "severity_number", &format_nonzero(severity));
+    push_non_empty(&mut pairs, "severity_text", record.severity_text());
     let dropped = record.dropped_attributes_count();
-    put(
+    push_non_empty(
         &mut pairs,
         "dropped_attributes_count",
-        &number(dropped.into()),
+        &format_nonzero(dropped.into()),
     );
-    put(&mut pairs, "flags", &number(record.flags().into()));
-    put(&mut pairs, "trace_id", &hex(record.trace_id()));
-    put(&mut pairs, "span_id", &hex(record.span_id()));
-    put(&mut pairs, "event_name", event);
+    push_non_empty(&mut pairs, "flags", &format_nonzero(record.flags().into()));
+    push_non_empty(&mut pairs, "trace_id", &format_id(record.trace_id()));
+    push_non_empty(&mut pairs, "span_id", &format_id(record.span_id()));
+    push_non_empty(&mut pairs, "event_name", event);
     pairs
 }
 
 /// Formats a number, or returns an empty string for zero.
-fn number(number: u64) -> String {
+fn format_nonzero(number: u64) -> String {
     match number {
         0 => String::new(),
         number => number.to_string(),
@@ -191,7 +192,7 @@ fn number(number: u64) -> String {
 }
 
 /// Formats an ID, or returns an empty string if it is all zeros.
-fn hex(id: &[u8]) -> String {
+fn format_id(id: &[u8]) -> String {
     if id.iter().all(|byte| *byte == 0) {
         String::new()
     } else {
@@ -199,7 +200,7 @@ fn hex(id: &[u8]) -> String {
     }
 }
 
-fn put(pairs: &mut Pairs, name: &str, value: &str) {
+fn push_non_empty(pairs: &mut Pairs, name: &str, value: &str) {
     if !value.is_empty() {
         pairs.push((name.to_owned(), value.to_owned()));
     }
@@ -207,7 +208,7 @@ fn put(pairs: &mut Pairs, name: &str, value: &str) {
 
 /// Adds an attribute. A map is flattened, with its name as the prefix of its members. Names without
 /// a letter or digit are skipped.
-fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
+fn add_attribute(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     let name = match prefix {
         "" => label_name(key),
         prefix => label_name(&format!("{prefix}_{key}")),
@@ -218,7 +219,7 @@ fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     match value {
         AttributeValue::Map(members) => {
             for member in members.clone() {
-                add(pairs, &name, member.key, &member.value);
+                add_attribute(pairs, &name, member.key, &member.value);
             }
         }
         value => pairs.push((name, value.to_string())),
@@ -282,7 +283,7 @@ mod tests {
         let body = read_json(REQUEST.as_bytes(), &Budget::default())
             .unwrap()
             .body;
-        let push = read(&body, 99);
+        let push = read_request(&body, 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
         assert_eq!(
             labels,
@@ -292,12 +293,14 @@ mod tests {
                 r#"{service_name="unknown_service"}"#,
             ]
         );
+
         let entries = &push.streams[0].entries;
-        let shown: Vec<(i64, &str)> = entries
+        let lines: Vec<(i64, &str)> = entries
             .iter()
             .map(|entry| (entry.timestamp_nanoseconds, entry.line.as_str()))
             .collect();
-        assert_eq!(shown, [(5, "hello"), (7, "12"), (99, "")]);
+        assert_eq!(lines, [(5, "hello"), (7, "12"), (99, "")]);
+
         let metadata = |entry: &LokiEntry| {
             let pairs = entry
                 .metadata
@@ -328,8 +331,8 @@ mod tests {
             );
             read_json(json.as_bytes(), &Budget::default()).unwrap().body
         };
-        assert!(weigh(&request(1000)) > 1000 * 10_000);
-        assert!(accept(b"nonsense").is_err());
+        assert!(estimate_memory(&request(1000)) > 1000 * 10_000);
+        assert!(validate_request(b"nonsense").is_err());
         assert!(read_json(b"[]", &Budget::default()).is_err());
     }
 
@@ -342,7 +345,7 @@ mod tests {
                 "value": {{"kvlistValue": {{"values": [{members}]}}}}}}]}}]}}]}}]}}"#
         );
         let request = read_json(json.as_bytes(), &Budget::default()).unwrap().body;
-        assert!(weigh(&request) > 1000 * 10_000);
+        assert!(estimate_memory(&request) > 1000 * 10_000);
     }
 
     #[test]

@@ -49,14 +49,16 @@ pub(super) struct DecodedPush {
 /// If it is not a valid push request.
 pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, ComponentError> {
     let counts = protos::loki::check(body)?;
-    let beside = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
+    let overhead = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
     // A vector grows by doubling.
-    Ok(body.len() as u64 + 2 * beside)
+    Ok(body.len() as u64 + 2 * overhead)
 }
 
 /// Returns the maximum memory, in bytes, that the streams of a JSON request need.
 pub(super) fn weigh_json(body: &[u8]) -> u64 {
-    let (mut weight, mut in_string, mut is_escaped) = (body.len() as u64, false, false);
+    let mut weight = body.len() as u64;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in body {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -135,6 +137,7 @@ fn read_valid_entries(text: &str, error: JsonError) -> Result<DecodedPush, JsonE
     let Ok(request) = serde_json::from_str::<JsonPushRequest<&RawValue>>(text) else {
         return Err(error);
     };
+
     let mut push = DecodedPush {
         fault: Some(format!("invalid entries were skipped: {}", error.0)),
         ..DecodedPush::default()
@@ -149,6 +152,7 @@ fn read_valid_entries(text: &str, error: JsonError) -> Result<DecodedPush, JsonE
             (_, Some(pairs)) => parse::<JsonLabels>(pairs).and_then(|pairs| pairs.labels().ok()),
             _ => Some(Labels::default()),
         };
+
         let new = stream.values.into_iter().flatten().flatten();
         let new = new.map(|value| Some(parse::<JsonEntry>(value)?.0));
         let old = stream.entries.into_iter().flatten();
@@ -164,6 +168,7 @@ fn read_valid_entries(text: &str, error: JsonError) -> Result<DecodedPush, JsonE
             None => push.refused += entries.len() as u64,
         }
     }
+
     if push.streams.is_empty() {
         Err(error)
     } else {
@@ -251,12 +256,14 @@ impl JsonLabels {
 
 impl<'de> Deserialize<'de> for JsonLabels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(PairsVisitor(plain)).map(Self)
+        deserializer
+            .deserialize_map(PairsVisitor(raw_text))
+            .map(Self)
     }
 }
 
 /// Returns a string's content, or the JSON text of any other value.
-fn plain(value: &RawValue) -> Result<String, serde_json::Error> {
+fn raw_text(value: &RawValue) -> Result<String, serde_json::Error> {
     match value.get() {
         string if string.starts_with('"') => serde_json::from_str(string),
         other => Ok(other.to_owned()),
@@ -264,7 +271,7 @@ fn plain(value: &RawValue) -> Result<String, serde_json::Error> {
 }
 
 /// Parses a value that must be a string.
-fn string(value: &RawValue) -> Result<String, serde_json::Error> {
+fn parse_string(value: &RawValue) -> Result<String, serde_json::Error> {
     serde_json::from_str(value.get())
 }
 
@@ -292,7 +299,7 @@ impl<'de> Visitor<'de> for PairsVisitor {
 struct JsonMetadata(#[serde(deserialize_with = "metadata")] Vec<(String, String)>);
 
 fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(String, String)>, D::Error> {
-    from.deserialize_map(PairsVisitor(string))
+    from.deserialize_map(PairsVisitor(parse_string))
 }
 
 /// `["<nanoseconds>", "<line>", {"<name>": "<value>"}]`
@@ -362,7 +369,7 @@ mod tests {
     /// A timestamp, a line, and structured metadata.
     type Shown<'a> = (i64, &'a str, &'a [(&'a str, &'a str)]);
 
-    fn stream(labels: &[(&str, &str)], lines: &[Shown<'_>]) -> LokiStream {
+    fn log_stream(labels: &[(&str, &str)], lines: &[Shown<'_>]) -> LokiStream {
         let owned = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter();
             pairs
@@ -386,14 +393,14 @@ mod tests {
     fn current_and_legacy_json_are_parsed() {
         let new = r#"{"streams": [{"stream": {"job": "a", "none": ""}, "other": [1],
             "values": [["7", "one\n"], ["8", "two", {"trace": "x\"y"}]]}]}"#;
-        let expected = stream(
+        let expected = log_stream(
             &[("job", "a")],
             &[(7, "one\n", &[]), (8, "two", &[("trace", "x\"y")])],
         );
         assert_eq!(read_json(new.as_bytes()).unwrap().streams, [expected]);
         let old = r#"{"streams": [{"labels": "{job=\"a\"}",
             "entries": [{"ts": "1970-01-01T00:00:01.5Z", "line": "x"}]}]}"#;
-        let expected = stream(&[("job", "a")], &[(1_500_000_000, "x", &[])]);
+        let expected = log_stream(&[("job", "a")], &[(1_500_000_000, "x", &[])]);
         assert_eq!(read_json(old.as_bytes()).unwrap().streams, [expected]);
         let empty = read_json(br#"{"streams": [{"stream": {}, "values": null}]}"#);
         assert_eq!(empty.unwrap().streams, [LokiStream::default()]);
@@ -426,7 +433,7 @@ mod tests {
     fn json_is_as_lenient_as_loki() {
         let body = r#"{"streams": [{"stream": {"level": 30, "ok": true, "big": 12345678901234567890,
             "share": 1.50, "none": null, "list": [1, "a"], "text": "a\"b"}, "values": [null, ["7"]]}]}"#;
-        let expected = stream(
+        let expected = log_stream(
             &[
                 ("level", "30"),
                 ("ok", "true"),
@@ -476,7 +483,7 @@ mod tests {
         let (body, _) = writer.finish();
         assert!(weigh_protobuf(&body).unwrap() > 2 * ENTRY_BYTES);
         let push = read_protobuf(&body);
-        let expected = stream(&[("job", "a")], &[(7, "one", &[("trace", "x")])]);
+        let expected = log_stream(&[("job", "a")], &[(7, "one", &[("trace", "x")])]);
         assert_eq!(
             (push.streams.as_slice(), push.refused),
             (&[expected][..], 1)

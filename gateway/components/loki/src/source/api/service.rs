@@ -78,7 +78,7 @@ enum PushFormat {
 
 impl HttpRequestHandler for PushService {
     async fn respond(&self, head: &Parts, body: Incoming) -> HttpResponse {
-        let form = match head.uri.path() {
+        let format = match head.uri.path() {
             "/ready" => return plain(StatusCode::OK, "ready"),
             "/loki/api/v1/push" | "/api/v1/push" | "/api/prom/push" => PushFormat::Push,
             "/loki/api/v1/raw" | "/api/v1/raw" => PushFormat::Raw,
@@ -88,18 +88,18 @@ impl HttpRequestHandler for PushService {
         if head.method != Method::POST {
             return response::only_post();
         }
-        match self.ingest(form, head, body).await {
+        match self.ingest(format, head, body).await {
             Ok(AcceptedBatch { message: None, .. }) => {
-                let mut answer = Response::new(Full::default());
-                *answer.status_mut() = StatusCode::NO_CONTENT;
-                answer
+                let mut response = Response::new(Full::default());
+                *response.status_mut() = StatusCode::NO_CONTENT;
+                response
             }
             // As in Loki, the valid streams are accepted even though the response is an error.
             Ok(AcceptedBatch {
                 message: Some(message),
                 ..
-            }) => refuse(form, &Refusal::invalid("rejected", message)),
-            Err(refusal) => refuse(form, &refusal),
+            }) => refusal_response(format, &Refusal::invalid("rejected", message)),
+            Err(refusal) => refusal_response(format, &refusal),
         }
     }
 }
@@ -107,7 +107,7 @@ impl HttpRequestHandler for PushService {
 impl PushService {
     async fn ingest<B: Body<Data = Bytes> + Unpin>(
         &self,
-        form: PushFormat,
+        format: PushFormat,
         head: &Parts,
         body: B,
     ) -> Result<AcceptedBatch, Refusal> {
@@ -115,9 +115,11 @@ impl PushService {
             .identification
             .identify(head, &self.intake, Signal::Logs.into());
         let sender = sender.await?;
-        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
-        let read = self.read(form, &tenant, headers, body).await;
-        let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
+        let tenant = sender.tenant.clone();
+        let headers = &head.headers;
+        let read = self.read(format, &tenant, headers, body).await;
+        let (push, reservation) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
+
         let DecodedPush {
             streams,
             fault,
@@ -125,13 +127,14 @@ impl PushService {
             malformed,
             dropped,
         } = push;
-        let reason = match form {
+        let reason = match format {
             PushFormat::Otlp => "invalid",
             _ => "invalid_labels",
         };
         self.intake.refused(Signal::Logs, &tenant, reason, refused);
         self.intake
             .refused(Signal::Logs, &tenant, "malformed", malformed);
+
         let loki = LokiPayload::new(streams);
         let entries = loki.entries();
         let mut accepted = AcceptedBatch::default();
@@ -146,19 +149,23 @@ impl PushService {
             );
             let context = BatchContext {
                 tenant,
-                reservation: share.keep(),
+                reservation: reservation.keep(),
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(loki);
             let store = move |batch| {
                 // If the batch is split by tenant, the first part counts the dropped entries.
-                let with = CommitEffectsConsumer {
+                let consumer = CommitEffectsConsumer {
                     consumer: self.outputs.clone(),
                     appends: Vec::new(),
                     effects: std::mem::take(&mut effects),
                 };
-                let (router, has_dropped) = (self.router.as_ref(), !with.effects.is_empty());
-                async move { sharding::submit(router, &self.intake, &with, batch, has_dropped).await }
+                let router = self.router.as_ref();
+                let has_dropped = !consumer.effects.is_empty();
+                async move {
+                    sharding::submit_batch(router, &self.intake, &consumer, batch, has_dropped)
+                        .await
+                }
             };
             let batch = Batch { context, payload };
             let submitted = tenant_admission::admit(&self.intake, batch, &sender, store);
@@ -166,6 +173,7 @@ impl PushService {
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));
         }
+
         accepted.message = fault.or(accepted.message);
         Ok(accepted)
     }
@@ -178,18 +186,19 @@ impl PushService {
 
     async fn read<B: Body<Data = Bytes> + Unpin>(
         &self,
-        form: PushFormat,
+        format: PushFormat,
         tenant: &Tenant,
         headers: &HeaderMap,
         body: B,
     ) -> Result<(DecodedPush, RequestReservation), Refusal> {
-        let codec = content_encoding(form, headers)?;
-        let mut share = RequestReservation::for_tenant(self.memory.clone(), tenant);
-        let mut pace = PacedBodyReader::new(body, self.read_timeout);
-        let body = share.read_body(&mut pace, self.body_max).await?;
+        let codec = content_encoding(format, headers)?;
+        let mut reservation = RequestReservation::for_tenant(self.memory.clone(), tenant);
+        let mut reader = PacedBodyReader::new(body, self.read_timeout);
+        let body = reservation.read_body(&mut reader, self.body_max).await?;
+
         let kind = body::media_type(headers);
-        let is_json = form != PushFormat::Raw && kind.eq_ignore_ascii_case("application/json");
-        let codecs: &[Codec] = match (form, is_json, codec) {
+        let is_json = format != PushFormat::Raw && kind.eq_ignore_ascii_case("application/json");
+        let codecs: &[Codec] = match (format, is_json, codec) {
             (PushFormat::Otlp, _, Codec::Identity) => &[],
             (PushFormat::Otlp, ..) => &[codec],
             // Protobuf is always Snappy-compressed, inside any other content encoding.
@@ -203,55 +212,61 @@ impl PushService {
         };
         let mut plain = body;
         for codec in codecs {
-            let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| share.try_grow(bytes));
-            plain = inflated.map_err(|error| share.undo(&error))?.bytes;
+            let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| {
+                reservation.try_grow(bytes)
+            });
+            plain = inflated.map_err(|error| reservation.undo(&error))?.bytes;
         }
+
         let malformed = |error: ComponentError| Refusal::invalid("malformed", error.to_string());
         let mut invalid = None;
-        if (form, is_json) == (PushFormat::Otlp, true) {
-            let held = share.bytes();
+        if (format, is_json) == (PushFormat::Otlp, true) {
+            let held = reservation.bytes();
             let translated =
-                share.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
-            share.shrink_to(held + translated.body.capacity() as u64);
+                reservation.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
+            reservation.shrink_to(held + translated.body.capacity() as u64);
             plain = translated.body.into();
             invalid = translated
                 .reason
                 .map(|reason| (translated.dropped, reason.to_string()));
         }
-        if form == PushFormat::Otlp {
-            let accepted = otlp::accept(&plain).map_err(malformed)?;
+        if format == PushFormat::Otlp {
+            let accepted = otlp::validate_request(&plain).map_err(malformed)?;
             plain = accepted.body.map_or(plain, Bytes::from);
             if let Some(reason) = accepted.reason {
                 invalid.get_or_insert_with(|| (0, reason.to_string())).0 += accepted.rejected;
             }
         }
-        let weight = match (form, is_json) {
-            (PushFormat::Otlp, _) => otlp::weigh(&plain),
+
+        let weight = match (format, is_json) {
+            (PushFormat::Otlp, _) => otlp::estimate_memory(&plain),
             (PushFormat::Push, false) => push::weigh_protobuf(&plain).map_err(malformed)?,
             (PushFormat::Push, true) => push::weigh_json(&plain),
             (PushFormat::Raw, _) => push::weigh_raw(&plain),
         };
-        share.reserve(weight)?;
+        reservation.reserve(weight)?;
+
         let mut times = UniqueTimestamps::default();
         times.catch_up();
-        let mut push = match (form, is_json) {
-            (PushFormat::Raw, _) => return Ok((self.raw(&plain, times), share)),
-            (PushFormat::Otlp, _) => otlp::read(&plain, now()),
+        let mut push = match (format, is_json) {
+            (PushFormat::Raw, _) => return Ok((self.raw(&plain, times), reservation)),
+            (PushFormat::Otlp, _) => otlp::read_request(&plain, now()),
             (PushFormat::Push, true) => {
                 push::read_json(&plain).map_err(|error| malformed(error.into()))?
             }
             (PushFormat::Push, false) => push::read_protobuf(&plain),
         };
+
         // Each stream gets a copy of the configured labels and of the tenant.
         let added = self.labels.iter().chain([(TENANT, tenant.as_str())]);
         let added = added.map(|(name, value)| (name.len() + value.len()) as u64 + push::PAIR_BYTES);
-        share.reserve(added.sum::<u64>() * push.streams.len() as u64)?;
+        reservation.reserve(added.sum::<u64>() * push.streams.len() as u64)?;
         push = self.finish(push, tenant, times);
         if let Some((records, reason)) = invalid {
             push.refused += records;
             push.fault = Some(reason);
         }
-        Ok((push, share))
+        Ok((push, reservation))
     }
 
     /// Adds the configured labels, applies relabeling, and sets timestamps.
@@ -261,7 +276,8 @@ impl PushService {
         tenant: &Tenant,
         mut times: UniqueTimestamps,
     ) -> DecodedPush {
-        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
+        let mut set = LabelSet::new();
+        let mut scratch = RelabelScratch::default();
         let streams = std::mem::take(&mut push.streams);
         for LokiStream { labels, entries } in streams {
             let mut all = labels;
@@ -276,13 +292,14 @@ impl PushService {
                 }
                 continue;
             };
+
             let mut labels = without_internal_labels(&labels);
             if let Some(name) = tenant.header_value() {
                 labels.set(TENANT, name);
             }
             let mut stream = LokiStream { labels, entries };
             if !self.keeps_time {
-                stamp(&mut stream.entries, &mut times);
+                assign_timestamps(&mut stream.entries, &mut times);
             }
             push.streams.push(stream);
         }
@@ -300,7 +317,7 @@ impl PushService {
                 ..LokiEntry::default()
             })
             .collect();
-        stamp(&mut entries, &mut times);
+        assign_timestamps(&mut entries, &mut times);
         let stream = LokiStream {
             labels: self.labels.clone(),
             entries,
@@ -321,16 +338,16 @@ fn without_internal_labels(labels: &Labels) -> Labels {
 }
 
 /// Gives each entry a distinct timestamp.
-fn stamp(entries: &mut [LokiEntry], times: &mut UniqueTimestamps) {
+fn assign_timestamps(entries: &mut [LokiEntry], times: &mut UniqueTimestamps) {
     for entry in entries {
         entry.timestamp_nanoseconds = times.next();
     }
 }
 
-fn content_encoding(form: PushFormat, headers: &HeaderMap) -> Result<Codec, Refusal> {
+fn content_encoding(format: PushFormat, headers: &HeaderMap) -> Result<Codec, Refusal> {
     let name = headers.get(CONTENT_ENCODING);
     let name = name.map_or(Ok(""), |value| value.to_str()).unwrap_or("?");
-    let (codecs, others) = match form {
+    let (codecs, others) = match format {
         PushFormat::Otlp => (&[Codec::Gzip, Codec::Zstd, Codec::Lz4], "gzip, zstd or lz4"),
         _ => (
             &[Codec::Snappy, Codec::Gzip, Codec::Deflate],
@@ -347,14 +364,14 @@ fn content_encoding(form: PushFormat, headers: &HeaderMap) -> Result<Codec, Refu
 }
 
 /// Builds the error response for a request format.
-fn refuse(form: PushFormat, refusal: &Refusal) -> HttpResponse {
-    let mut answer = response::refuse(refusal);
-    if form == PushFormat::Otlp {
+fn refusal_response(format: PushFormat, refusal: &Refusal) -> HttpResponse {
+    let mut response = response::refuse(refusal);
+    if format == PushFormat::Otlp {
         // The HTTP status carries the code.
-        let words = Status::new(0, refusal.message.as_ref());
-        *answer.body_mut() = Full::new(words.encode());
+        let status = Status::new(0, refusal.message.as_ref());
+        *response.body_mut() = Full::new(status.encode());
         let kind = HeaderValue::from_static("application/x-protobuf");
-        answer.headers_mut().insert(CONTENT_TYPE, kind);
+        response.headers_mut().insert(CONTENT_TYPE, kind);
     }
-    answer
+    response
 }

@@ -54,7 +54,7 @@ struct WirePair {
 ///
 /// `consumer` also counts the entries that relabeling dropped. The router bypasses it, so if there
 /// are any (`has_dropped`), it receives an empty batch.
-pub(super) async fn submit(
+pub(super) async fn submit_batch(
     router: Option<&ShardRouter>,
     intake: &Intake,
     consumer: &dyn Consumer,
@@ -162,7 +162,7 @@ fn line_bytes(stream: &LokiStream) -> u64 {
 mod tests {
     use super::*;
 
-    fn stream(pod: u8, timestamp_nanoseconds: i64) -> LokiStream {
+    fn pod_stream(pod: u8, timestamp_nanoseconds: i64) -> LokiStream {
         LokiStream {
             labels: [("pod", pod.to_string())].into_iter().collect(),
             entries: vec![LokiEntry {
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn split_keeps_each_stream_on_one_node_in_order() {
-        let streams = [1, 2].map(|time| (0..30).map(move |pod| stream(pod, time)));
+        let streams = [1, 2].map(|time| (0..30).map(move |pod| pod_stream(pod, time)));
         let request = Payload::Loki(LokiPayload::new(streams.into_iter().flatten().collect()));
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
         let shards = StreamShards.split(&request, &ring, &Workload::default());

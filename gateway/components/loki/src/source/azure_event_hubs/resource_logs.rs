@@ -34,11 +34,11 @@ impl MessageSplitter {
         let text = String::from_utf8_lossy(message);
         let text = text.trim_start_matches('\u{feff}');
         let requoted;
-        let mut found = records(text);
+        let mut found = parse_records(text);
         if found.is_none() && text.contains('\'') {
             // Azure Functions writes some objects with single quotes.
             requoted = text.replace('\'', "\"");
-            found = records(&requoted);
+            found = parse_records(&requoted);
         }
         let Some(found) = found else {
             return self.handle_custom(message, lines);
@@ -69,16 +69,16 @@ impl MessageSplitter {
 }
 
 /// Azure's services differ in how they capitalize field names.
-fn field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a str> {
+fn find_field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a str> {
     let (_, value) = object
         .iter()
         .rfind(|(key, _)| key.eq_ignore_ascii_case(name))?;
     Some(RawValue::get(value))
 }
 
-fn records(message: &str) -> Option<Vec<&RawValue>> {
+fn parse_records(message: &str) -> Option<Vec<&RawValue>> {
     let object: RawObject<'_> = serde_json::from_str(message).ok()?;
-    let records: Vec<&RawValue> = serde_json::from_str(field(&object, "records")?).ok()?;
+    let records: Vec<&RawValue> = serde_json::from_str(find_field(&object, "records")?).ok()?;
     (1..=RECORDS_MAX)
         .contains(&records.len())
         .then_some(records)
@@ -88,7 +88,7 @@ fn records(message: &str) -> Option<Vec<&RawValue>> {
 fn resource_log(record: &str) -> Option<RecordLine> {
     let object: RawObject<'_> = serde_json::from_str(record).ok()?;
     let string = |name: &str| {
-        let value: String = serde_json::from_str(field(&object, name)?).ok()?;
+        let value: String = serde_json::from_str(find_field(&object, name)?).ok()?;
         (!value.is_empty()).then_some(value)
     };
     string("resourceId")?;
@@ -109,7 +109,7 @@ mod tests {
     const LOG: &str = r#"{"time": "1970-01-01T00:00:01.0000002Z", "category": "Audit",
         "resourceId": "/r", "operationName": "read"}"#;
 
-    fn split(message: &str, allows_custom: bool) -> (Vec<RecordLine>, u64) {
+    fn split_message(message: &str, allows_custom: bool) -> (Vec<RecordLine>, u64) {
         let mut lines = Vec::new();
         let dropped = MessageSplitter::new(allows_custom).split(message.as_bytes(), &mut lines);
         (lines, dropped)
@@ -127,10 +127,10 @@ mod tests {
     fn custom_record_does_not_affect_the_others() {
         let message = format!(r#"{{"records": [{LOG}, 7]}}"#);
         assert_eq!(
-            split(&message, true),
+            split_message(&message, true),
             (vec![audit_line(LOG), RecordLine::plain(b"7")], 0)
         );
-        assert_eq!(split(&message, false), (vec![audit_line(LOG)], 1));
+        assert_eq!(split_message(&message, false), (vec![audit_line(LOG)], 1));
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
             .replace("time", "timeStamp")
             .replace("category", "Category");
         let message = format!("\u{feff}{{\"records\": [{}]}}", log.replace('"', "'"));
-        assert_eq!(split(&message, false), (vec![audit_line(&log)], 0));
+        assert_eq!(split_message(&message, false), (vec![audit_line(&log)], 0));
     }
 
     #[test]
@@ -147,10 +147,10 @@ mod tests {
         let many = format!(r#"{{"records": [{}0]}}"#, "0,".repeat(RECORDS_MAX));
         for message in ["it's text", r#"{"records": []}"#, LOG, many.as_str()] {
             assert_eq!(
-                split(message, true).0,
+                split_message(message, true).0,
                 [RecordLine::plain(message.as_bytes())]
             );
-            assert_eq!(split(message, false), (Vec::new(), 1));
+            assert_eq!(split_message(message, false), (Vec::new(), 1));
         }
     }
 }

@@ -17,7 +17,7 @@ use super::{
     super::{
         labeler::EntryLabeler,
         pending::{PendingEntries, PendingLine},
-        resume::{ResumeFilter, since},
+        resume::{ResumeFilter, resume_time},
     },
     SharedState,
     output::{DockerLine, InvalidStreamError, LogDecoder, OutputStream},
@@ -84,8 +84,9 @@ impl<'w> ContainerTailer<'w> {
             let Some(labels) = labels.finish() else {
                 return Ok(None);
             };
+
             let key = xxh64(format!("{id}\0{name}").as_bytes(), 0).max(1);
-            let position = shared.positions.of(key)?;
+            let position = shared.positions.for_key(key)?;
             let imported = shared
                 .imported
                 .get(id)
@@ -93,13 +94,14 @@ impl<'w> ContainerTailer<'w> {
             if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = PendingEntries::new(shared.outlet.clone(), (*labels).clone(), position);
+            let pending = PendingEntries::new(shared.output.clone(), (*labels).clone(), position);
             Ok::<_, wal::Error>(Some(StreamState {
                 key,
                 pending,
                 seen: ResumeFilter::default(),
             }))
         };
+
         Ok(Self {
             shared,
             id: id.to_owned(),
@@ -136,6 +138,7 @@ impl<'w> ContainerTailer<'w> {
                 }
                 Err(why) => Err(why),
             };
+
             match read.map_err(|error| error.to_string()) {
                 Ok(()) => last_error.clear(),
                 Err(why) if why == last_error => {}
@@ -178,6 +181,7 @@ impl<'w> ContainerTailer<'w> {
         for stream_state in self.streams.iter_mut().flatten() {
             stream_state.begin();
         }
+
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
         let response = component
@@ -187,30 +191,32 @@ impl<'w> ContainerTailer<'w> {
         if !response.status().is_success() {
             return Err(format!("Docker daemon returned {}", response.status()).into());
         }
+
         let mut body = response.into_body();
         let mut output = LogDecoder::new(has_terminal);
         while let Some(bytes) = self.next(&mut body).await? {
             output.push(&bytes);
             loop {
-                let found = output.next();
-                let found = found
+                let line = output.next();
+                let line = line
                     .map_err(|InvalidStreamError| "response is not a valid container log stream")?;
-                let Some(found) = found else {
+                let Some(line) = line else {
                     break;
                 };
-                self.ingest(found).await;
+                self.ingest(line).await;
             }
             let invalid_chunks = std::mem::take(&mut output.invalid_chunks);
             if invalid_chunks > 0 {
                 self.shared.errors.inc_by(invalid_chunks);
-                self.shared.outlet.refused("malformed", invalid_chunks);
+                self.shared.output.refused("malformed", invalid_chunks);
             }
         }
+
         // A running container may still complete the last line, which is then read again.
         let rest = output.rest();
         if !rest.is_empty() && !self.inspect().await?.is_some_and(|state| state.is_running) {
-            for found in rest {
-                self.ingest(found).await;
+            for line in rest {
+                self.ingest(line).await;
             }
         }
         self.flush().await;
@@ -243,7 +249,7 @@ impl<'w> ContainerTailer<'w> {
         let taken = stream_states
             .map(|stream_state| stream_state.taken()[0])
             .min();
-        let since = Duration::from_nanos(since(taken.unwrap_or_default()));
+        let since = Duration::from_nanos(resume_time(taken.unwrap_or_default()));
         format!(
             "/containers/{}/logs?follow=true&timestamps=true&stdout={}&stderr={}&since={}.{:09}",
             self.id,

@@ -90,6 +90,7 @@ impl LogDecoder {
             if let Some(found) = self.found.pop_front() {
                 return Ok(Some(found));
             }
+
             let rest = &self.buffer[self.start..];
             let (stream, header, length) = if self.has_terminal {
                 match rest.iter().position(|byte| *byte == b'\n') {
@@ -115,6 +116,7 @@ impl LogDecoder {
                 }
                 (stream, HEADER_BYTES, length)
             };
+
             let Some(chunk) = rest.get(header..header + length) else {
                 return Ok(None);
             };
@@ -143,6 +145,7 @@ impl LogDecoder {
             (Some(_), Some(at)) => &chunk[at + 1..],
             _ => chunk,
         };
+
         let open = self.open[stream as usize].as_ref();
         // All chunks of a line have the same timestamp, except in old Docker versions.
         let is_other =
@@ -150,6 +153,7 @@ impl LogDecoder {
         if open.is_some_and(is_other) {
             self.end(stream);
         }
+
         let open = &mut self.open[stream as usize];
         if open.is_none() {
             let Some(time) = time else {
@@ -165,9 +169,11 @@ impl LogDecoder {
         let Some(line) = open else {
             return;
         };
+
         line.text.extend_from_slice(text);
         line.is_cut = text.len() >= CHUNK_BYTES;
-        let (time, is_long) = (line.time, line.text.len() > LINE_BYTES_MAX);
+        let time = line.time;
+        let is_long = line.text.len() > LINE_BYTES_MAX;
         let ends = text.ends_with(b"\n");
         if ends || is_long {
             self.end(stream);
@@ -256,14 +262,14 @@ mod tests {
 
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
 
-    fn frame(stream: u8, text: &str) -> Vec<u8> {
+    fn encode_frame(stream: u8, text: &str) -> Vec<u8> {
         let mut frame = vec![stream, 0, 0, 0];
         frame.extend_from_slice(&(text.len() as u32).to_be_bytes());
         frame.extend_from_slice(text.as_bytes());
         frame
     }
 
-    fn read(
+    fn decode_lines(
         has_terminal: bool,
         bytes: &[u8],
         size: usize,
@@ -282,11 +288,11 @@ mod tests {
 
     #[test]
     fn decoding_is_independent_of_read_size() {
-        let mut bytes = frame(1, &format!("{TIME} one\n"));
-        bytes.extend(frame(1, &format!("{TIME} long ")));
-        bytes.extend(frame(2, &format!("{TIME} other\r\n")));
-        bytes.extend(frame(1, &format!("{TIME} line\n")));
-        bytes.extend(frame(2, &format!("{TIME} \n")));
+        let mut bytes = encode_frame(1, &format!("{TIME} one\n"));
+        bytes.extend(encode_frame(1, &format!("{TIME} long ")));
+        bytes.extend(encode_frame(2, &format!("{TIME} other\r\n")));
+        bytes.extend(encode_frame(1, &format!("{TIME} line\n")));
+        bytes.extend(encode_frame(2, &format!("{TIME} \n")));
         let expected = [
             (OutputStream::Out, "one".to_owned()),
             (OutputStream::Error, "other".to_owned()),
@@ -294,7 +300,11 @@ mod tests {
             (OutputStream::Error, String::new()),
         ];
         for size in 1..=bytes.len() {
-            assert_eq!(read(false, &bytes, size).unwrap(), expected, "by {size}");
+            assert_eq!(
+                decode_lines(false, &bytes, size).unwrap(),
+                expected,
+                "by {size}"
+            );
         }
         let terminal = format!("{TIME} a\r\n{TIME} b\n");
         let expected = [
@@ -303,7 +313,7 @@ mod tests {
         ];
         for size in 1..=terminal.len() {
             assert_eq!(
-                read(true, terminal.as_bytes(), size).unwrap(),
+                decode_lines(true, terminal.as_bytes(), size).unwrap(),
                 expected,
                 "by {size}"
             );
@@ -314,7 +324,7 @@ mod tests {
     fn long_tty_lines_are_joined() {
         let chunk = "x".repeat(CHUNK_BYTES);
         let bytes = format!("{TIME} {chunk}{TIME} {chunk}{TIME} end\r\n");
-        let found = read(true, bytes.as_bytes(), 1000).unwrap();
+        let found = decode_lines(true, bytes.as_bytes(), 1000).unwrap();
         assert_eq!(found, [(OutputStream::Out, format!("{chunk}{chunk}end"))]);
     }
 
@@ -322,8 +332,8 @@ mod tests {
     fn final_output_without_newline_is_a_line() {
         const NEXT: &str = "2026-01-02T03:04:07.000000006Z";
         let framed = [
-            frame(1, &format!("{TIME} panic")),
-            frame(1, &format!("{NEXT} up\n")),
+            encode_frame(1, &format!("{TIME} panic")),
+            encode_frame(1, &format!("{NEXT} up\n")),
         ]
         .concat();
         let terminal = format!("{TIME} panic{NEXT} up\r\n{NEXT} at {TIME} it\r\n{NEXT} $ ");
@@ -350,18 +360,18 @@ mod tests {
     #[test]
     fn invalid_framing_is_rejected_and_long_lines_are_split() {
         assert_eq!(
-            read(false, b"<html>404</html>", 99),
+            decode_lines(false, b"<html>404</html>", 99),
             Err(InvalidStreamError)
         );
         assert_eq!(
-            read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99),
+            decode_lines(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99),
             Err(InvalidStreamError)
         );
         let mut output = LogDecoder::new(false);
-        output.push(&frame(1, "no time\n"));
+        output.push(&encode_frame(1, "no time\n"));
         assert_eq!((output.next(), output.invalid_chunks), (Ok(None), 1));
         let endless = format!("{TIME} {}", "x".repeat(LINE_BYTES_MAX + 100));
-        let found = read(true, endless.as_bytes(), 1 << 16).unwrap();
+        let found = decode_lines(true, endless.as_bytes(), 1 << 16).unwrap();
         assert!(found[0].1.len() > LINE_BYTES_MAX);
     }
 
@@ -375,12 +385,12 @@ mod tests {
         ) {
             let mut bytes = Vec::new();
             for (stream, text) in frames {
-                bytes.extend(frame(stream, &format!("{TIME} {text}")));
+                bytes.extend(encode_frame(stream, &format!("{TIME} {text}")));
             }
             bytes.extend(garbage);
 
-            let expected = read(has_terminal, &bytes, usize::MAX);
-            prop_assert_eq!(read(has_terminal, &bytes, size), expected);
+            let expected = decode_lines(has_terminal, &bytes, usize::MAX);
+            prop_assert_eq!(decode_lines(has_terminal, &bytes, size), expected);
         }
     }
 }

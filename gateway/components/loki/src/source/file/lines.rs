@@ -37,7 +37,7 @@ impl FileLines {
     fn count(&self, taken: usize) {
         if let Some([_, _, offset, ..]) = self.pending.position().get().filter(|_| taken > 0) {
             self.metrics.read_lines.inc_by(taken as u64);
-            self.metrics.read_bytes.set(gauge(offset));
+            self.metrics.read_bytes.set(to_gauge_value(offset));
         }
     }
 }
@@ -76,10 +76,10 @@ impl LineForwarder for FileLines {
     }
 
     fn grown(&mut self, bytes: u64) {
-        self.metrics.file_bytes.set(gauge(bytes));
+        self.metrics.file_bytes.set(to_gauge_value(bytes));
     }
 }
 
-fn gauge(bytes: u64) -> i64 {
+fn to_gauge_value(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

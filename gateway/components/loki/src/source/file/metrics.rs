@@ -60,7 +60,7 @@ impl FileSourceMetrics {
         }
     }
 
-    pub(super) fn of(&self, path: &str) -> FileMetrics {
+    pub(super) fn for_path(&self, path: &str) -> FileMetrics {
         let labels = self.labels(path);
         FileMetrics {
             read_lines: self.read_lines.get_or_create(&labels).clone(),

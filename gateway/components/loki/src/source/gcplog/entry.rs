@@ -83,17 +83,18 @@ impl EntryConverter {
     pub(super) fn line(
         &mut self,
         data: &[u8],
-        known: &[(String, String)],
+        extra_labels: &[(String, String)],
     ) -> Result<Option<(Arc<Labels>, LokiEntry)>, ComponentError> {
         let entry: LogEntry = serde_json::from_str(&protos::lenient::repair_json(data))?;
         let time = if self.keeps_time {
-            time(&entry)?
+            entry_time(&entry)?
         } else {
             self.times.catch_up();
             self.times.next()
         };
+
         let set = self.labeler.begin();
-        for (name, value) in known {
+        for (name, value) in extra_labels {
             set.push(name, value);
         }
         set.push("__gcp_logname", &entry.log_name);
@@ -110,6 +111,7 @@ impl EntryConverter {
         let Some(labels) = self.labeler.finish() else {
             return Ok(None);
         };
+
         let has_text = !self.is_whole && !entry.text_payload.trim().is_empty();
         let entry = LokiEntry {
             timestamp_nanoseconds: time,
@@ -124,7 +126,7 @@ impl EntryConverter {
     }
 }
 
-fn time(entry: &LogEntry) -> Result<i64, ComponentError> {
+fn entry_time(entry: &LogEntry) -> Result<i64, ComponentError> {
     let time = match entry.timestamp.as_str() {
         "" => &entry.receive_timestamp,
         time => time,
@@ -140,7 +142,7 @@ fn time(entry: &LogEntry) -> Result<i64, ComponentError> {
 /// `logging_googleapis_com_insert_id`.
 pub(super) fn snake_case(name: &str) -> String {
     let characters: Vec<char> = name.chars().collect();
-    let mut made = String::new();
+    let mut snake = String::new();
     for (at, character) in characters.iter().enumerate() {
         let before = at.checked_sub(1).map(|before| characters[before]);
         let next = characters.get(at + 1);
@@ -151,15 +153,15 @@ pub(super) fn snake_case(name: &str) -> String {
                     || (before.is_uppercase() && next.is_some_and(|next| next.is_lowercase()))
             });
         if begins_word {
-            made.push('_');
+            snake.push('_');
         }
         if character.is_alphanumeric() {
-            made.extend(character.to_lowercase())
+            snake.extend(character.to_lowercase())
         } else {
-            made.push('_')
+            snake.push('_')
         }
     }
-    made
+    snake
 }
 
 #[cfg(test)]
@@ -176,7 +178,7 @@ mod tests {
         "textPayload": "hello"
     }"#;
 
-    fn line(keeps_time: bool, is_whole: bool, data: &str) -> Result<LokiEntry, String> {
+    fn convert_line(keeps_time: bool, is_whole: bool, data: &str) -> Result<LokiEntry, String> {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = RelabelRules::default();
@@ -191,17 +193,26 @@ mod tests {
 
     #[test]
     fn line_is_text_payload_or_whole_entry() {
-        let entry = line(true, false, ENTRY).unwrap();
+        let entry = convert_line(true, false, ENTRY).unwrap();
         assert_eq!(
             (&*entry.line, entry.timestamp_nanoseconds),
             ("hello", 1_000_000_000)
         );
-        assert_eq!(line(true, true, ENTRY).unwrap().line, ENTRY);
-        assert!(line(false, false, ENTRY).unwrap().timestamp_nanoseconds > 1_000_000_000);
-        assert!(line(true, false, "{}").unwrap_err().contains("time"));
-        assert!(line(false, false, "hello").is_err());
+        assert_eq!(convert_line(true, true, ENTRY).unwrap().line, ENTRY);
+        assert!(
+            convert_line(false, false, ENTRY)
+                .unwrap()
+                .timestamp_nanoseconds
+                > 1_000_000_000
+        );
+        assert!(
+            convert_line(true, false, "{}")
+                .unwrap_err()
+                .contains("time")
+        );
+        assert!(convert_line(false, false, "hello").is_err());
         let empty = r#"{"labels": null, "textPayload": null, "resource": null}"#;
-        assert_eq!(line(false, false, empty).unwrap().line, empty);
+        assert_eq!(convert_line(false, false, empty).unwrap().line, empty);
     }
 
     #[test]

@@ -27,7 +27,7 @@ const ACK_DEADLINE: Duration = Duration::from_secs(60);
 /// Timeout for acknowledgements and deadline extensions.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) async fn run(
+pub(super) async fn run_subscriber(
     ctx: &ComponentContext,
     pull: &PullBlock,
     rules: &RelabelRules,
@@ -43,9 +43,11 @@ pub(super) async fn run(
         user_agent: None,
     };
     let subscription = SubscriptionClient::new(&pull.project_id, &pull.subscription, options)?;
-    let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
-    let mut lines = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
-    let outlet = SourceOutput::new(ctx, forward_to).for_default_tenant();
+
+    let keeps_time = pull.use_incoming_timestamp;
+    let is_whole = pull.use_full_line;
+    let mut converter = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
+    let output = SourceOutput::new(ctx, forward_to).for_default_tenant();
     let entries = counter(
         ctx,
         "loki_source_gcplog_pull_entries",
@@ -56,12 +58,14 @@ pub(super) async fn run(
         "loki_source_gcplog_pull_parsing_errors",
         "Pulled messages that are not valid log entries",
     );
+
     while let Some(messages) = stop.run_until_cancelled(subscription.pull(ctx)).await {
-        let (mut converted, mut drops) = (Vec::new(), Drops::new());
+        let mut converted = Vec::new();
+        let mut drops = Drops::new();
         for received in &messages {
             let data = STANDARD.decode(&received.message.data);
             let data = data.map_err(|_| "message data is not valid base64".into());
-            match data.and_then(|data| lines.line(&data, &[])) {
+            match data.and_then(|data| converter.line(&data, &[])) {
                 Ok(Some(line)) => converted.push(line),
                 Ok(None) => *drops.entry("relabel").or_default() += 1,
                 Err(why) => {
@@ -72,18 +76,20 @@ pub(super) async fn run(
                 }
             }
         }
+
         let attached = AttachedState {
             drops,
             ..AttachedState::default()
         };
         let forwarded = tokio::select! {
-            forwarded = outlet.forward(LokiPayload::gather(converted), attached) => forwarded,
+            forwarded = output.forward(LokiPayload::gather(converted), attached) => forwarded,
             never = subscription.extend_deadlines(&messages) => match never {},
         };
         if forwarded.is_err() {
             // Without an acknowledgement, Pub/Sub redelivers them or applies its dead-letter policy.
             continue;
         }
+
         entries.inc_by(messages.len() as u64);
         let ack_ids: Vec<_> = messages
             .iter()

@@ -30,7 +30,7 @@ use crate::{LogsReceiver, fanout};
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
 struct PushService {
-    entrance: PushIngest,
+    push_ingest: PushIngest,
     lines: Mutex<EntryConverter>,
     entries: Counter,
     errors: Counter,
@@ -56,7 +56,7 @@ struct PushedMessage {
     old_id: String,
 }
 
-pub(super) async fn run(
+pub(super) async fn run_server(
     ctx: &ComponentContext,
     push: &PushBlock,
     rules: &RelabelRules,
@@ -67,9 +67,11 @@ pub(super) async fn run(
     let tenant = TenantBlock {
         header: "X-Scope-OrgID".to_owned(),
     };
-    let (keeps_time, is_whole) = (push.use_incoming_timestamp, push.use_full_line);
+
+    let keeps_time = push.use_incoming_timestamp;
+    let is_whole = push.use_full_line;
     let service = PushService {
-        entrance: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
+        push_ingest: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
         lines: Mutex::new(EntryConverter::new(
             ctx,
             &push.labels,
@@ -107,37 +109,43 @@ impl HttpRequestHandler for PushService {
 
 impl PushService {
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let sender = self.entrance.identify(head).await?;
+        let sender = self.push_ingest.identify(head).await?;
         let tenant = sender.tenant.clone();
-        let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
-        let (body, mut share) = read.map_err(refused)?;
+        let refused = |refusal| self.push_ingest.refused(&tenant, refusal);
+        let read = self.push_ingest.read(&tenant, body, BODY_BYTES_MAX).await;
+        let (body, mut reservation) = read.map_err(refused)?;
         // Attributes and labels are copied again as label pairs.
-        share.reserve(2 * parsed_size(&body)).map_err(refused)?;
+        reservation
+            .reserve(2 * parsed_size(&body))
+            .map_err(refused)?;
+
         let malformed = |why: String| {
             self.errors.inc();
             refused(Refusal::invalid("malformed", why))
         };
         let request = serde_json::from_slice::<PushRequest>(&body);
         let request = request.map_err(|error| malformed(error.to_string()))?;
-        let (data, known) = request.read().map_err(malformed)?;
-        share.reserve(2 * parsed_size(&data)).map_err(refused)?;
+        let (data, labels) = request.read().map_err(malformed)?;
+        reservation
+            .reserve(2 * parsed_size(&data))
+            .map_err(refused)?;
         let line = {
             let mut lines = self.lines.lock();
             lines
-                .line(&data, &known)
+                .line(&data, &labels)
                 .map_err(|error| malformed(error.to_string()))?
         };
+
         if let Some(line) = line {
             let context = BatchContext {
                 tenant,
-                reservation: share.keep(),
+                reservation: reservation.keep(),
                 ..BatchContext::default()
             };
             let payload = Payload::Loki(LokiPayload::gather([line]));
             // A message over the stream limit is acknowledged. Pub/Sub retries every error, and
             // slows down the whole subscription while it does.
-            self.entrance
+            self.push_ingest
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
@@ -167,6 +175,7 @@ impl PushRequest {
                 return Err(format!("the Pub/Sub message has no {name}"));
             }
         }
+
         let data = STANDARD.decode(data);
         let data = data.map_err(|_| "message data is not valid base64".to_owned())?;
         let attributes = attributes.iter();
@@ -176,13 +185,13 @@ impl PushRequest {
                 value.clone(),
             )
         });
-        let mut known: Vec<(String, String)> = attributes.collect();
-        known.push(("__gcp_message_id".to_owned(), id.clone()));
-        known.push((
+        let mut labels: Vec<(String, String)> = attributes.collect();
+        labels.push(("__gcp_message_id".to_owned(), id.clone()));
+        labels.push((
             "__gcp_subscription_name".to_owned(),
             self.subscription.clone(),
         ));
-        Ok((data, known))
+        Ok((data, labels))
     }
 }
 
@@ -198,11 +207,11 @@ mod tests {
         };
         let good = r#"{"message": {"data": "YQ==", "messageId": "7", "attributes": {"a-b": "c"}},
                        "subscription": "projects/p/subscriptions/s"}"#;
-        let (data, known) = read(good).unwrap();
-        assert_eq!((&data[..], known.len()), (&b"a"[..], 3));
-        assert_eq!(known[0].0, "__gcp_attributes_a_b");
+        let (data, labels) = read(good).unwrap();
+        assert_eq!((&data[..], labels.len()), (&b"a"[..], 3));
+        assert_eq!(labels[0].0, "__gcp_attributes_a_b");
         let old = good.replace("messageId", "message_id");
-        assert_eq!(read(&old).unwrap().1, known);
+        assert_eq!(read(&old).unwrap().1, labels);
         for bad in [
             "{}",
             r#"{"message": {"data": "YQ==", "messageId": "7"}}"#,

@@ -73,7 +73,8 @@ impl ChunkAssembler {
             self.lost += 1;
             return None;
         };
-        let (number, count) = (usize::from(number), usize::from(count));
+        let number = usize::from(number);
+        let count = usize::from(count);
         if number >= count || count > CHUNKS_MAX {
             self.lost += 1;
             return None;
@@ -133,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn chunk(id: u8, number: u8, count: u8, text: &str) -> Bytes {
+    fn encode_chunk(id: u8, number: u8, count: u8, text: &str) -> Bytes {
         let head = [MAGIC[0], MAGIC[1], 0, 0, 0, 0, 0, 0, 0, id, number, count];
         [&head[..], text.as_bytes()].concat().into()
     }
@@ -142,13 +143,17 @@ mod tests {
     async fn chunks_are_reassembled_in_any_order() {
         let mut chunks = ChunkAssembler::default();
         assert_eq!(chunks.add("{}".into()), Some("{}".into()));
-        assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None);
-        assert_eq!(chunks.add(chunk(2, 0, 2, "x")), None);
-        assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None, "duplicate chunk");
-        assert_eq!(chunks.add(chunk(1, 0, 2, "a")), Some("ab".into()));
+        assert_eq!(chunks.add(encode_chunk(1, 1, 2, "b")), None);
+        assert_eq!(chunks.add(encode_chunk(2, 0, 2, "x")), None);
+        assert_eq!(
+            chunks.add(encode_chunk(1, 1, 2, "b")),
+            None,
+            "duplicate chunk"
+        );
+        assert_eq!(chunks.add(encode_chunk(1, 0, 2, "a")), Some("ab".into()));
         for odd in [
-            chunk(3, 2, 2, "a"),
-            chunk(3, 0, 200, "a"),
+            encode_chunk(3, 2, 2, "a"),
+            encode_chunk(3, 0, 200, "a"),
             Bytes::from_static(&MAGIC),
         ] {
             assert_eq!(chunks.add(odd), None);
@@ -159,7 +164,7 @@ mod tests {
         );
         tokio::time::advance(2 * CHUNK_TIMEOUT).await;
         assert_eq!(
-            chunks.add(chunk(2, 1, 2, "y")),
+            chunks.add(encode_chunk(2, 1, 2, "y")),
             None,
             "the first chunk has expired"
         );
@@ -173,7 +178,7 @@ mod tests {
         ) {
             let mut assembler = ChunkAssembler::default();
             for (id, number, count) in headers {
-                let packet = chunk(id, number, count, &format!("{id}{number}"));
+                let packet = encode_chunk(id, number, count, &format!("{id}{number}"));
                 if let Some(message) = assembler.add(packet) {
                     let chunks = (0..count).map(|number| format!("{id}{number}"));
                     prop_assert_eq!(message, chunks.collect::<String>());

@@ -74,6 +74,7 @@ impl ExportDecoder {
         loop {
             let rest = &self.buffer[self.start..];
             let line_end = rest.iter().position(|byte| *byte == b'\n');
+
             match std::mem::take(&mut self.state) {
                 DecoderState::Line => {
                     let line = match line_end {
@@ -92,6 +93,7 @@ impl ExportDecoder {
                         self.entry.bytes = 0;
                         return true;
                     }
+
                     match line.iter().position(|byte| *byte == b'=') {
                         Some(at) => {
                             let name = String::from_utf8_lossy(&line[..at]);
@@ -122,12 +124,12 @@ impl ExportDecoder {
                     self.state = DecoderState::Value(name, Vec::new(), length, missing);
                 }
                 DecoderState::Value(name, mut value, length, missing) => {
-                    let came = rest.len().min(missing);
-                    let room = VALUE_BYTES_MAX.min(length).saturating_sub(value.len());
-                    value.extend_from_slice(&rest[..came.min(room)]);
-                    self.start += came;
-                    if came < missing {
-                        self.state = DecoderState::Value(name, value, length, missing - came);
+                    let available = rest.len().min(missing);
+                    let capacity = VALUE_BYTES_MAX.min(length).saturating_sub(value.len());
+                    value.extend_from_slice(&rest[..available.min(capacity)]);
+                    self.start += available;
+                    if available < missing {
+                        self.state = DecoderState::Value(name, value, length, missing - available);
                         return false;
                     }
                     self.entry.add(&name, &value);
@@ -144,7 +146,7 @@ mod tests {
     const CURSOR: &str = "s=1;i=2;b=3;m=4;t=5;x=6";
 
     /// Decodes input in chunks of `size` bytes and returns each entry's fields.
-    fn read(bytes: &[u8], size: usize) -> Vec<Vec<(String, String)>> {
+    fn decode_entries(bytes: &[u8], size: usize) -> Vec<Vec<(String, String)>> {
         let mut export = ExportDecoder::default();
         let mut entry = JournalEntry::default();
         let mut found = Vec::new();
@@ -177,7 +179,7 @@ mod tests {
             vec![pair("MESSAGE", "x\n\u{fffd}y"), pair("PRIORITY", "6")],
         ];
         for size in 1..=bytes.len() {
-            assert_eq!(read(&bytes, size), expected, "by {size}");
+            assert_eq!(decode_entries(&bytes, size), expected, "by {size}");
         }
     }
 
@@ -187,7 +189,7 @@ mod tests {
         let mut bytes = format!("__CURSOR={CURSOR}\nA={long}\nB\n").into_bytes();
         bytes.extend_from_slice(&(long.len() as u64).to_le_bytes());
         bytes.extend_from_slice(format!("{long}\nC=d\n\n").as_bytes());
-        let found = read(&bytes, 1 << 16);
+        let found = decode_entries(&bytes, 1 << 16);
         let sizes: Vec<(&str, usize)> = found[0]
             .iter()
             .map(|(name, value)| (name.as_str(), value.len()))

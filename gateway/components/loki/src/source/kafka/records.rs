@@ -52,7 +52,7 @@ type SplitRecord = Box<dyn Fn(&[u8], &mut Vec<RecordLine>) -> u64 + Send + Sync>
 
 /// The parts of a [`RecordConverter`] that depend on the component.
 pub(in crate::source) struct ConverterSettings {
-    pub outlet: SourceOutput,
+    pub output: SourceOutput,
     pub labeler: EntryLabeler,
     pub keeps_time: bool,
     pub tenant_header: Option<String>,
@@ -64,7 +64,7 @@ pub(in crate::source) struct ConverterSettings {
 pub(in crate::source) struct RecordConverter {
     ctx: ComponentContext,
     group: String,
-    outlet: SourceOutput,
+    output: SourceOutput,
     keeps_time: bool,
     tenant_header: Option<String>,
     positions: PositionStore<2>,
@@ -92,7 +92,7 @@ impl RecordConverter {
         Ok(Self {
             ctx: ctx.clone(),
             group: group.to_owned(),
-            outlet: settings.outlet,
+            output: settings.output,
             keeps_time: settings.keeps_time,
             tenant_header: settings.tenant_header,
             split: settings.split,
@@ -122,7 +122,8 @@ impl RecordConverter {
     }
 
     async fn forward(&self, tenant: Tenant, loki: LokiPayload, attached: AttachedState) {
-        let (output, lines) = (self.outlet.for_tenant(tenant), loki.entries());
+        let output = self.output.for_tenant(tenant);
+        let lines = loki.entries();
         let forwarded = output.forward(loki, attached).await;
         forwarded.unwrap_or_else(PipelineRefused::skip);
         self.entries.inc_by(lines);
@@ -136,7 +137,9 @@ impl RecordConverter {
         let mut state = self.state();
         let state = &mut *state;
         state.times.catch_up();
-        let (mut lines, mut drops) = (BTreeMap::<Tenant, Vec<_>>::new(), Drops::new());
+
+        let mut lines = BTreeMap::<Tenant, Vec<_>>::new();
+        let mut drops = Drops::new();
         let mut split = Vec::new();
         for (partition, read) in read {
             for record in read.records {
@@ -145,7 +148,7 @@ impl RecordConverter {
                     *drops.entry("malformed").or_default() += invalid;
                 }
                 for line in split.drain(..) {
-                    let Some(labels) = labels(state, &self.group, &partition, &record, &line)
+                    let Some(labels) = entry_labels(state, &self.group, &partition, &record, &line)
                     else {
                         *drops.entry("relabel").or_default() += 1;
                         continue;
@@ -154,6 +157,7 @@ impl RecordConverter {
                         *drops.entry("empty_labels").or_default() += 1;
                         continue;
                     }
+
                     let tenant = record_tenant(&record, header);
                     let entry = LokiEntry {
                         timestamp_nanoseconds: if self.keeps_time {
@@ -169,6 +173,7 @@ impl RecordConverter {
                 }
             }
         }
+
         let payloads = lines
             .into_iter()
             .map(|(tenant, lines)| (tenant, LokiPayload::gather(lines)));
@@ -177,7 +182,7 @@ impl RecordConverter {
 }
 
 /// Returns an entry's labels, or `None` if relabeling drops it.
-fn labels(
+fn entry_labels(
     state: &mut ConverterState,
     group: &str,
     partition: &PartitionId,
@@ -218,9 +223,9 @@ impl RecordHandler for RecordConverter {
     fn start(&self, partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
         let PartitionId { topic, number } = partition;
         let key = xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes());
-        match self.positions.of(key.max(1)) {
+        match self.positions.for_key(key.max(1)) {
             Ok(position) => {
-                let start = resume(committed, position.get());
+                let start = resume_offset(committed, position.get());
                 self.state().positions.insert(partition.clone(), position);
                 start
             }
@@ -261,9 +266,9 @@ impl RecordHandler for RecordConverter {
         let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
         let (mut payloads, drops) = self.gather(read);
         let Some((tenant, loki)) = payloads.pop() else {
-            self.outlet.dropped(drops);
-            for (tally, change) in notes {
-                tally.add(change);
+            self.output.dropped(drops);
+            for (counter, change) in notes {
+                counter.add(change);
             }
             return;
         };
@@ -300,7 +305,7 @@ impl RecordHandler for RecordConverter {
 /// Chooses the offset to resume at. After a crash, the WAL may be ahead of the group's committed
 /// offset. If that offset is not one that this node committed, another member has advanced it or an
 /// operator has reset it, and it takes precedence.
-fn resume(committed: Option<i64>, position: Option<[u64; 2]>) -> Option<i64> {
+fn resume_offset(committed: Option<i64>, position: Option<[u64; 2]>) -> Option<i64> {
     let Some([noted, taken]) = position else {
         return committed;
     };
@@ -336,7 +341,7 @@ mod tests {
             (None, Some([7, 7]), None),
         ] {
             assert_eq!(
-                resume(committed, position),
+                resume_offset(committed, position),
                 expected,
                 "{committed:?} {position:?}"
             );

@@ -20,7 +20,7 @@ pub(super) enum LineFormat {
 }
 
 /// Returns the Unix time in nanoseconds of an event's most recent occurrence.
-pub(super) fn time(event: &Event) -> u64 {
+pub(super) fn event_time(event: &Event) -> u64 {
     let series = event.series.as_ref();
     let observed = series.and_then(|series| series.last_observed_time.as_ref());
     let last = event.last_timestamp.as_ref().map(|time| time.0);
@@ -38,7 +38,7 @@ pub(super) fn time(event: &Event) -> u64 {
 }
 
 /// Formats an event.
-pub(super) fn line(event: &Event, format: LineFormat) -> String {
+pub(super) fn format_line(event: &Event, format: LineFormat) -> String {
     let object = &event.involved_object;
     let source = event.source.as_ref();
     let fields = [
@@ -64,6 +64,7 @@ pub(super) fn line(event: &Event, format: LineFormat) -> String {
     });
     let count = event.count.filter(|count| *count != 0);
     let message = event.message.as_deref().unwrap_or_default();
+
     match format {
         LineFormat::Json => {
             let fields = fields.map(|(name, value)| (name.to_owned(), Json::from(value)));
@@ -107,22 +108,22 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            line(&event, LineFormat::Logfmt),
+            format_line(&event, LineFormat::Logfmt),
             "name=web kind=Pod objectAPIversion=v1 eventRV=77 sourcecomponent=kubelet sourcehost=n1 \
              reason=BackOff type=Warning count=3 msg=\"Back-off <1m> \\\"web\\\"\" "
         );
         assert_eq!(
-            line(&event, LineFormat::Json),
+            format_line(&event, LineFormat::Json),
             "{\"count\":3,\"eventRV\":\"77\",\"kind\":\"Pod\",\"msg\":\"Back-off \\u003c1m\\u003e \\\"web\\\"\",\
              \"name\":\"web\",\"objectAPIversion\":\"v1\",\"reason\":\"BackOff\",\
              \"sourcecomponent\":\"kubelet\",\"sourcehost\":\"n1\",\"type\":\"Warning\"}"
         );
-        assert_eq!(time(&event), 1_767_323_045_000_000_000);
+        assert_eq!(event_time(&event), 1_767_323_045_000_000_000);
         let newer = Event {
             last_timestamp: None,
             ..event
         };
-        assert_eq!(time(&newer), 1_767_225_600_000_000_000);
+        assert_eq!(event_time(&newer), 1_767_225_600_000_000_000);
     }
 
     #[test]
@@ -134,7 +135,7 @@ mod tests {
                 "series": { "count": 36, "lastObservedTime": "1970-01-01T00:00:09.000000Z" },
             }))
             .unwrap();
-            assert_eq!(time(&event), 9_000_000_000);
+            assert_eq!(event_time(&event), 9_000_000_000);
         }
     }
 }

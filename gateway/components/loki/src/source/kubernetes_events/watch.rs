@@ -116,7 +116,8 @@ impl NamespaceEventWatch {
             Some(version) => version.clone(),
             None => self.list().await?,
         };
-        let (api, params) = (self.api(), WatchParams::default().timeout(WATCH_SECONDS));
+        let api = self.api();
+        let params = WatchParams::default().timeout(WATCH_SECONDS);
         let stream = with_timeout(api.watch(&params, &version)).await?;
         self.events.health.remove(&self.namespace);
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
@@ -136,14 +137,14 @@ impl NamespaceEventWatch {
         loop {
             let page = with_timeout(api.list(&params)).await?;
             let version = page.metadata.resource_version.unwrap_or_default();
-            let is_new = |event: &Event| is_new(event, number(&version), known);
+            let is_new = |event: &Event| is_new(event, parse_version(&version), known);
             let mut new: Vec<Event> = page.items.into_iter().filter(is_new).collect();
             new.sort_by_key(version_of);
-            last = new.iter().map(line::time).fold(last, u64::max);
+            last = new.iter().map(line::event_time).fold(last, u64::max);
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             // Pages are ordered by name, so the position is valid only after the last page.
             let is_last = params.continue_token.is_none();
-            let end = is_last.then(|| [last, number(&version)]);
+            let end = is_last.then(|| [last, parse_version(&version)]);
             self.forward(&new, end).await;
             if is_last {
                 self.version = Some(version.clone());
@@ -155,12 +156,13 @@ impl NamespaceEventWatch {
     /// Handles a batch of watch events.
     async fn handle_events(
         &mut self,
-        found: Vec<Result<WatchEvent<Event>, kube::Error>>,
+        results: Vec<Result<WatchEvent<Event>, kube::Error>>,
     ) -> Result<(), WatchError> {
-        let (mut new, mut failure) = (Vec::new(), None);
+        let mut new = Vec::new();
+        let mut failure = None;
         let mut version = self.version.clone();
-        for found in found {
-            match found {
+        for result in results {
+            match result {
                 Ok(WatchEvent::Added(event) | WatchEvent::Modified(event)) => {
                     version = event.metadata.resource_version.clone().or(version);
                     new.push(event);
@@ -178,14 +180,17 @@ impl NamespaceEventWatch {
                         namespace = self.namespace,
                         "failed to decode Kubernetes event: {error}"
                     );
-                    self.events.outlet.refused("malformed", 1);
+                    self.events.output.refused("malformed", 1);
                 }
                 Err(error) => failure = Some(error),
             }
         }
+
         let last = self.position.get().map_or(0, |[time, _]| time);
-        let last = new.iter().map(line::time).fold(last, u64::max);
-        let end = version.as_deref().map(|version| [last, number(version)]);
+        let last = new.iter().map(line::event_time).fold(last, u64::max);
+        let end = version
+            .as_deref()
+            .map(|version| [last, parse_version(version)]);
         self.forward(&new, end).await;
         self.version = version;
         failure.map_or(Ok(()), |error| Err(error.into()))
@@ -203,7 +208,7 @@ impl NamespaceEventWatch {
                     notes: end.map_or_else(Vec::new, |end| self.position.to(end)),
                     ..AttachedState::default()
                 };
-                let forwarded = self.events.outlet.forward(loki, attached).await;
+                let forwarded = self.events.output.forward(loki, attached).await;
                 forwarded.unwrap_or_else(PipelineRefused::skip);
             }
         }
@@ -213,9 +218,10 @@ impl NamespaceEventWatch {
     }
 
     fn line(&self, event: &Event) -> Option<(Arc<Labels>, batch::LokiEntry)> {
-        let (object, arguments) = (&event.involved_object, &self.events.arguments);
+        let object = &event.involved_object;
+        let arguments = &self.events.arguments;
         if object.name.as_deref().is_none_or(str::is_empty) {
-            self.events.outlet.refused("malformed", 1);
+            self.events.output.refused("malformed", 1);
             return None;
         }
         let labels = [
@@ -225,8 +231,8 @@ impl NamespaceEventWatch {
         ];
         let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
         let entry = batch::LokiEntry {
-            timestamp_nanoseconds: i64::try_from(line::time(event)).unwrap_or(i64::MAX),
-            line: line::line(event, arguments.log_format),
+            timestamp_nanoseconds: i64::try_from(line::event_time(event)).unwrap_or(i64::MAX),
+            line: line::format_line(event, arguments.log_format),
             metadata: Vec::new(),
         };
         Some((Arc::new(labels.collect()), entry))
@@ -289,16 +295,20 @@ fn is_new(event: &Event, listed_at: u64, known: Option<[u64; 2]>) -> bool {
     match known {
         None => true,
         Some([_, version]) if version != 0 && version <= listed_at => version_of(event) > version,
-        Some([time, _]) => line::time(event) > time,
+        Some([time, _]) => line::event_time(event) > time,
     }
 }
 
 fn version_of(event: &Event) -> u64 {
-    event.metadata.resource_version.as_deref().map_or(0, number)
+    event
+        .metadata
+        .resource_version
+        .as_deref()
+        .map_or(0, parse_version)
 }
 
 /// Parses a resource version, which is numeric on every etcd-backed server. Returns 0 otherwise.
-fn number(version: &str) -> u64 {
+fn parse_version(version: &str) -> u64 {
     version.parse().unwrap_or_default()
 }
 

@@ -11,11 +11,11 @@ use kubernetes::{
     watch::{Objects, join},
 };
 use protos::prometheus::LabelSet;
-use support::scrape::status::moment;
+use support::scrape::status::format_time;
 use syntax::{Object, Value};
 
 use super::{
-    super::pods::{Container, IDENTITY, object},
+    super::pods::{Container, IDENTITY, labels_to_value},
     resource::{CompiledPodLogs, PodLogs},
 };
 
@@ -55,7 +55,8 @@ impl ClusterSnapshot {
         selector: &Selector,
         keeps_meta: bool,
     ) -> (Vec<DiscoveredContainer>, Vec<ReconcileReport>) {
-        let (mut found, mut reports) = (Vec::new(), Vec::new());
+        let mut containers = Vec::new();
+        let mut reports = Vec::new();
         // Sort by name.
         let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
         for resource in resources.into_values() {
@@ -63,6 +64,7 @@ impl ClusterSnapshot {
             if !self.selects(selector, namespace(metadata)) {
                 continue;
             }
+
             let mut report = ReconcileReport {
                 namespace: namespace(metadata).to_owned(),
                 name: name(metadata).to_owned(),
@@ -78,13 +80,13 @@ impl ClusterSnapshot {
                         wanted,
                         keeps_meta,
                     };
-                    search.run(&mut found, &mut report);
+                    search.run(&mut containers, &mut report);
                 }
                 Err(why) => report.error = Some(why.to_string()),
             }
             reports.push(report);
         }
-        (found, reports)
+        (containers, reports)
     }
 
     /// Whether a namespace exists and matches the selector.
@@ -106,21 +108,27 @@ struct PodSelection<'w> {
 }
 
 impl PodSelection<'_> {
-    fn run(&self, found: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
-        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
+    fn run(&self, containers: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
+        let mut set = LabelSet::new();
+        let mut scratch = RelabelScratch::default();
         let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let is_wanted = self.wanted.pods.matches(&labels.collect());
-            let place = &*pod.namespace;
-            if !is_wanted || !self.snapshot.selects(&self.wanted.namespaces, place) {
+            let pod_namespace = &*pod.namespace;
+            if !is_wanted
+                || !self
+                    .snapshot
+                    .selects(&self.wanted.namespaces, pod_namespace)
+            {
                 continue;
             }
-            let common = self.of_pod(pod);
-            let mut seen = Vec::new();
+
+            let common = self.pod_labels(pod);
+            let mut selected = Vec::new();
             for container in &pod.containers {
-                let discovered = self.of_container(&common, pod, container);
+                let discovered = self.container_target(&common, pod, container);
                 discovered.fill(&mut set);
                 if !self.wanted.rules.apply(&mut set, &mut scratch) {
                     continue;
@@ -131,53 +139,60 @@ impl PodSelection<'_> {
                         set.set(name, discovered.get(name).unwrap_or_default());
                     }
                 }
+
                 let target = Target::from_set(&set);
-                let job = format!("{}:{}", self.place(), container.name);
+                let job = format!("{}:{}", self.resource_path(), container.name);
                 let read = Container::new(&target, &job, self.keeps_meta);
                 let result = read.as_ref().map(|read| read.labels.clone());
-                seen.push(SelectedContainer {
+                selected.push(SelectedContainer {
                     discovered: discovered.clone(),
                     result: result.map_err(ToString::to_string),
                 });
-                found.extend(read.map(|read| (read, discovered)));
+                containers.extend(read.map(|read| (read, discovered)));
             }
+
             let name = pod.name.to_string();
-            report.pods.push((place.to_owned(), name, seen));
+            report.pods.push((pod_namespace.to_owned(), name, selected));
         }
     }
 
     /// The resource's `namespace/name`.
-    fn place(&self) -> String {
+    fn resource_path(&self) -> String {
         let metadata = kube::Resource::meta(self.resource);
         join(namespace(metadata), name(metadata))
     }
 
     /// Returns the labels shared by all containers of a pod.
-    fn of_pod(&self, pod: &CachedPod) -> TargetLabelBuilder {
+    fn pod_labels(&self, pod: &CachedPod) -> TargetLabelBuilder {
         let metadata = kube::Resource::meta(self.resource);
         let mut labels = pod::labels(pod);
         labels.set("podlogs_namespace", namespace(metadata));
         labels.set_object("podlogs", metadata);
-        let place = &*pod.namespace;
-        labels.set("namespace", place);
-        if let Some(namespace) = self.snapshot.namespaces.get(&join("", place)) {
+        let pod_namespace = &*pod.namespace;
+        labels.set("namespace", pod_namespace);
+        if let Some(namespace) = self.snapshot.namespaces.get(&join("", pod_namespace)) {
             labels.set_marks("namespace", &namespace.metadata);
         }
-        labels.set_plain("__pod_namespace__", place);
+        labels.set_plain("__pod_namespace__", pod_namespace);
         labels.set_plain("__pod_name__", &*pod.name);
         labels.set_plain("__pod_uid__", &*pod.uid);
-        labels.set_plain("job", self.place());
+        labels.set_plain("job", self.resource_path());
         labels
     }
 
-    fn of_container(&self, pod: &TargetLabelBuilder, of: &CachedPod, container: &Spec) -> Target {
+    fn container_target(
+        &self,
+        pod: &TargetLabelBuilder,
+        cached_pod: &CachedPod,
+        container: &Spec,
+    ) -> Target {
         let mut labels = pod.clone();
         labels.set("pod_container_init", container.is_init.to_string());
         labels.set("pod_container_name", &*container.name);
         labels.set("pod_container_image", &*container.image);
         labels.set_plain("__pod_container_name__", &*container.name);
-        let place = join(&of.namespace, &of.name);
-        labels.set_plain("instance", format!("{place}:{}", container.name));
+        let pod_path = join(&cached_pod.namespace, &cached_pod.name);
+        labels.set_plain("instance", format!("{pod_path}:{}", container.name));
         labels.into_target()
     }
 }
@@ -194,7 +209,7 @@ impl ReconcileReport {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
         shown.insert("name", Value::from(&*self.name));
-        shown.insert("last_reconcile", Value::from(moment(Some(self.at))));
+        shown.insert("last_reconcile", Value::from(format_time(Some(self.at))));
         if let Some(error) = &self.error {
             shown.insert("reconcile_error", Value::from(&**error));
         }
@@ -215,11 +230,11 @@ impl ReconcileReport {
 impl SelectedContainer {
     fn debug_info(&self) -> Value {
         let result = match &self.result {
-            Ok(labels) => ("labels", object(labels.iter())),
+            Ok(labels) => ("labels", labels_to_value(labels.iter())),
             Err(why) => ("reconcile_error", Value::from(&**why)),
         };
         let members = [
-            ("discovered_labels", object(self.discovered.iter())),
+            ("discovered_labels", labels_to_value(self.discovered.iter())),
             result,
         ];
         Value::object(members.map(|(name, value)| (name.to_owned(), value)))
@@ -233,7 +248,7 @@ mod tests {
 
     use super::*;
 
-    fn objects<K: Cacheable>(objects: Json) -> Objects<K> {
+    fn parse_objects<K: Cacheable>(objects: Json) -> Objects<K> {
         let objects: Vec<K::Object> = serde_json::from_value(objects).unwrap();
         objects.into_iter().map(keyed::<K>).collect()
     }
@@ -251,17 +266,18 @@ mod tests {
                 },
             })
         };
+
         let snapshot = ClusterSnapshot {
-            namespaces: objects(json!([
+            namespaces: parse_objects(json!([
                 { "metadata": { "name": "shop", "labels": { "team": "a" } } },
                 { "metadata": { "name": "bank", "labels": { "team": "b" } } },
             ])),
-            pods: objects(json!([
+            pods: parse_objects(json!([
                 pod("web", "shop", "web"),
                 pod("db", "shop", "db"),
                 pod("web", "bank", "web"),
             ])),
-            pod_logs: objects(json!([
+            pod_logs: parse_objects(json!([
                 {
                     "metadata": { "name": "web", "namespace": "shop" },
                     "spec": {
@@ -287,6 +303,7 @@ mod tests {
                 { "metadata": { "name": "other", "namespace": "bank" }, "spec": { "selector": {} } },
             ])),
         };
+
         let in_shop: Selector = [("team", "a")].into_iter().collect();
         let (found, reports) = snapshot.find(&in_shop, false);
         let labels: Vec<String> = found.iter().map(|(it, _)| it.labels.to_string()).collect();

@@ -100,14 +100,14 @@ mod tests {
 
     use super::*;
 
-    fn wanted(spec: serde_json::Value) -> Result<CompiledPodLogs, ComponentError> {
+    fn compile_spec(spec: serde_json::Value) -> Result<CompiledPodLogs, ComponentError> {
         let object = json!({ "metadata": { "name": "a" }, "spec": spec });
         serde_json::from_value::<PodLogs>(object).unwrap().wanted()
     }
 
     #[test]
     fn parses_selectors_and_relabelings() {
-        let found = wanted(json!({
+        let found = compile_spec(json!({
             "selector": {
                 "matchLabels": { "app": "web" },
                 "matchExpressions": [{ "key": "tier", "operator": "NotIn", "values": ["test"] }],
@@ -149,7 +149,7 @@ mod tests {
                 "relabelings[0]",
             ),
         ] {
-            let error = wanted(spec).unwrap_err().to_string();
+            let error = compile_spec(spec).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
         }
     }

@@ -42,28 +42,30 @@ impl Container {
         job: &str,
         keeps_meta: bool,
     ) -> Result<Self, ComponentError> {
-        let part = |what: &str, names: [&str; 2]| {
+        let require_label = |what: &str, names: [&str; 2]| {
             let mut values = names.iter().filter_map(|name| target.get(name));
             let value = values.find(|value| !value.is_empty());
             value
                 .map(str::to_owned)
                 .ok_or_else(|| format!("missing label {} or {} ({what})", names[0], names[1]))
         };
-        let namespace = part("pod namespace", NAMESPACE)?;
-        let pod = part("pod name", POD)?;
-        let name = part("container name", NAME)?;
-        let uid = part("pod UID", UID)?;
-        let shown = target.iter().filter(|(name, value)| {
-            let is_shown = !name.starts_with(INTERNAL) || (keeps_meta && name.starts_with(META));
-            is_shown && !value.is_empty()
+        let namespace = require_label("pod namespace", NAMESPACE)?;
+        let pod = require_label("pod name", POD)?;
+        let name = require_label("container name", NAME)?;
+        let uid = require_label("pod UID", UID)?;
+
+        let public = target.iter().filter(|(name, value)| {
+            let is_public = !name.starts_with(INTERNAL) || (keeps_meta && name.starts_with(META));
+            is_public && !value.is_empty()
         });
-        let mut labels: Labels = shown.collect();
+        let mut labels: Labels = public.collect();
         let instance = format!("{namespace}/{pod}:{name}");
         for (name, value) in [("job", job), ("instance", &*instance)] {
             if target.get(name).is_none() {
                 labels.set(name, value);
             }
         }
+
         Ok(Self {
             namespace,
             pod,
@@ -74,13 +76,13 @@ impl Container {
     }
 
     /// Returns `namespace/pod:container`.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn path(&self) -> String {
         format!("{}/{}:{}", self.namespace, self.pod, self.name)
     }
 
     /// Identifies the container independently of its labels.
     pub(super) fn identity(&self) -> String {
-        format!("{}:{}", self.place(), self.uid)
+        format!("{}:{}", self.path(), self.uid)
     }
 }
 
@@ -88,7 +90,7 @@ impl Container {
 mod tests {
     use super::*;
 
-    fn target(more: &[(&str, &str)]) -> Target {
+    fn pod_target(more: &[(&str, &str)]) -> Target {
         let known = [
             ("__meta_kubernetes_namespace", "shop"),
             ("__meta_kubernetes_pod_name", "web-1"),
@@ -105,15 +107,18 @@ mod tests {
             container.labels.to_string()
         };
         assert_eq!(
-            labels(&target(&[("app", "x"), ("__address__", "h:1")]), false),
+            labels(&pod_target(&[("app", "x"), ("__address__", "h:1")]), false),
             r#"{app="x", instance="shop/web-1:nginx", job="a.b"}"#
         );
-        let other = target(&[("job", "j"), ("instance", "i"), ("__pod_name__", "web-2")]);
+        let other = pod_target(&[("job", "j"), ("instance", "i"), ("__pod_name__", "web-2")]);
         assert_eq!(labels(&other, false), r#"{instance="i", job="j"}"#);
         assert_eq!(Container::new(&other, "", false).unwrap().pod, "web-2");
-        let kept = Container::new(&target(&[("__tmp", "x")]), "a.b", true).unwrap();
-        assert_eq!(kept.labels.get("__meta_kubernetes_pod_name"), Some("web-1"));
-        assert_eq!(kept.labels.get("__tmp"), None);
+        let with_meta = Container::new(&pod_target(&[("__tmp", "x")]), "a.b", true).unwrap();
+        assert_eq!(
+            with_meta.labels.get("__meta_kubernetes_pod_name"),
+            Some("web-1")
+        );
+        assert_eq!(with_meta.labels.get("__tmp"), None);
         let error = Container::new(&Target::new([("__pod_name__", "a")]), "", false)
             .unwrap_err()
             .to_string();

@@ -69,16 +69,18 @@ mod tests {
             300 * second,
             "unknown"
         );
+
         let mut now = start;
-        let speak =
+        let record_lines =
             |idle_timeout: &mut IdleTimeout, now: &mut Instant, times: u32, pause: Duration| {
                 for _ in 0..times {
                     *now += pause;
                     idle_timeout.record_line(*now);
                 }
             };
-        speak(&mut idle_timeout, &mut now, 1300, second);
+        record_lines(&mut idle_timeout, &mut now, 1300, second);
         assert_eq!(idle_timeout.deadline(start) - now, 10 * second, "busy");
+
         // The timeout grows with each reconnect that yields no lines.
         let mut opened = now + 10 * second;
         for expected in [20, 60, 180, 300, 300] {
@@ -86,14 +88,15 @@ mod tests {
             assert_eq!(deadline - opened, expected * second);
             opened = deadline;
         }
-        speak(&mut idle_timeout, &mut now, 1, 100 * second);
-        speak(&mut idle_timeout, &mut now, 500, second);
+
+        record_lines(&mut idle_timeout, &mut now, 1, 100 * second);
+        record_lines(&mut idle_timeout, &mut now, 500, second);
         assert_eq!(
             idle_timeout.deadline(start) - now,
             200 * second,
             "recent gap"
         );
-        speak(&mut idle_timeout, &mut now, 1300, second);
+        record_lines(&mut idle_timeout, &mut now, 1300, second);
         assert_eq!(
             idle_timeout.deadline(start) - now,
             10 * second,

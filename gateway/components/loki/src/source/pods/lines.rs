@@ -107,8 +107,9 @@ mod tests {
 
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
 
-    fn read(bytes: &[u8], size: usize) -> (Vec<String>, LineDecoder) {
-        let (mut lines, mut found) = (LineDecoder::default(), Vec::new());
+    fn decode_lines(bytes: &[u8], size: usize) -> (Vec<String>, LineDecoder) {
+        let mut lines = LineDecoder::default();
+        let mut found = Vec::new();
         for piece in bytes.chunks(size) {
             lines.push(piece);
             while let Some(TimestampedLine { time, line }) = lines.next() {
@@ -125,7 +126,7 @@ mod tests {
             "{TIME} one\n{TIME} \n{TIME} two  words\r\nfailed to watch the log\n\n{TIME} \u{e4}\n{TIME} half"
         );
         for size in 1..=text.len() {
-            let (found, mut lines) = read(text.as_bytes(), size);
+            let (found, mut lines) = decode_lines(text.as_bytes(), size);
             assert_eq!(found, ["one", "", "two  words", "\u{e4}"], "by {size}");
             assert_eq!(lines.messages, ["failed to watch the log"]);
             assert_eq!(lines.rest().unwrap().line, "half");
@@ -136,7 +137,7 @@ mod tests {
     #[test]
     fn oversized_lines_are_split_without_loss() {
         let long = "x".repeat(2 * LINE_BYTES_MAX + 100);
-        let (found, _) = read(format!("{TIME} {long}\n{TIME} next\n").as_bytes(), 1 << 16);
+        let (found, _) = decode_lines(format!("{TIME} {long}\n{TIME} next\n").as_bytes(), 1 << 16);
         assert_eq!(found.len(), 3);
         assert_eq!(found[..2].concat(), long);
         assert_eq!(found[2], "next");

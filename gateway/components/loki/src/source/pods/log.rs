@@ -29,7 +29,7 @@ use super::{
         pending::{PendingEntries, PendingLine},
         positions::TargetPosition,
         readers::TargetReader,
-        resume::{ResumeFilter, since},
+        resume::{ResumeFilter, resume_time},
     },
     Container, PodLogSource, TailerStatus,
     idle_timeout::IdleTimeout,
@@ -131,7 +131,7 @@ impl ContainerTailer {
         });
         pods.record(&container, rest.status.clone());
         Self {
-            pending: PendingEntries::new(pods.outlet.clone(), labels, position),
+            pending: PendingEntries::new(pods.output.clone(), labels, position),
             pods,
             container,
             load,
@@ -145,7 +145,7 @@ impl ContainerTailer {
         if self.rest.log_stream.is_none() {
             let pods = self.pods.clone();
             // The semaphore is never closed.
-            let _turn = pods.opening.acquire().await;
+            let _permit = pods.opening.acquire().await;
             let opened = timeout(RESPONSE_TIMEOUT, self.open()).await;
             if let Some(next) =
                 opened.map_err(|_| format!("request timed out after {RESPONSE_TIMEOUT:?}"))??
@@ -153,6 +153,7 @@ impl ContainerTailer {
                 return Ok(next);
             }
         }
+
         let end = self.drain().await;
         let Some(mut log_stream) = self.rest.log_stream.take() else {
             return Ok(NextStep::Again);
@@ -168,8 +169,9 @@ impl ContainerTailer {
             }
             StreamEnd::Closed => {}
         }
-        if let Some(found) = log_stream.lines.rest() {
-            log_stream.ingest(found, &mut self.pending);
+
+        if let Some(line) = log_stream.lines.rest() {
+            log_stream.ingest(line, &mut self.pending);
         }
         self.pending.flush().await;
         if let Some(successor) = instance_log.successor {
@@ -193,6 +195,7 @@ impl ContainerTailer {
         let Some(pod) = pod.filter(is_mine) else {
             return Ok(Some(NextStep::Over));
         };
+
         let position = self.pending.position().get();
         let Some(instance_log) = ContainerLogId::find(&pod, &self.container.name, position) else {
             return Ok(Some(NextStep::Later));
@@ -200,6 +203,7 @@ impl ContainerTailer {
         if instance_log.has_ended && self.rest.ended == Some(instance_log.instance) {
             return Ok(Some(instance_log.next()));
         }
+
         let [time, lines, _] = match position {
             Some(position) => position,
             None => {
@@ -208,8 +212,9 @@ impl ContainerTailer {
                 start
             }
         };
-        let since = i64::try_from(since(time) / NANOSECONDS).unwrap_or(i64::MAX);
-        let asked = LogParams {
+
+        let since = i64::try_from(resume_time(time) / NANOSECONDS).unwrap_or(i64::MAX);
+        let parameters = LogParams {
             container: Some(self.container.name.clone()),
             follow: instance_log.successor.is_none(),
             previous: instance_log.successor.is_some(),
@@ -217,12 +222,15 @@ impl ContainerTailer {
             timestamps: true,
             ..LogParams::default()
         };
-        let stream = match (api.log_stream(name, &asked).await, instance_log.successor) {
+        let stream = match (
+            api.log_stream(name, &parameters).await,
+            instance_log.successor,
+        ) {
             (Ok(stream), _) => stream,
             (Err(error), Some(successor)) if is_gone(&error) => {
-                let place = self.container.place();
+                let path = self.container.path();
                 tracing::warn!(
-                    place,
+                    place = path,
                     "logs from before the container's restart are no longer available: {error}"
                 );
                 self.advance_to(successor);
@@ -230,6 +238,7 @@ impl ContainerTailer {
             }
             (Err(error), _) => return Err(self.explain(&error)),
         };
+
         self.pods.health.remove(&self.container.namespace);
         self.pending.clear();
         self.rest.log_stream = Some(LogStream {
@@ -258,10 +267,10 @@ impl ContainerTailer {
             return Ok(StreamEnd::Closed);
         };
         loop {
-            let silent = idle_timeout.deadline(log_stream.opened);
+            let idle_deadline = idle_timeout.deadline(log_stream.opened);
             // Batch the data that is available immediately.
             let until = if self.pending.is_empty() {
-                silent
+                idle_deadline
             } else {
                 Instant::now()
             };
@@ -275,16 +284,18 @@ impl ContainerTailer {
                 Ok(Ok([])) => return Ok(StreamEnd::Closed),
                 Ok(Ok(bytes)) => bytes,
             };
+
             log_stream.lines.push(bytes);
             let length = bytes.len();
             log_stream.stream.consume_unpin(length);
             self.load.add(length as u64);
             let mut last = None;
-            while let Some(found) = log_stream.lines.next() {
-                last = Some(found.time);
-                log_stream.ingest(found, &mut self.pending);
+            while let Some(line) = log_stream.lines.next() {
+                last = Some(line.time);
+                log_stream.ingest(line, &mut self.pending);
                 self.pending.forward_full().await;
             }
+
             if let Some(time) = last {
                 idle_timeout.record_line(Instant::now());
                 let time = Some(UNIX_EPOCH + Duration::from_nanos(time));
@@ -311,11 +322,11 @@ impl ContainerTailer {
 
     /// Reports an error, logging it only when it changes.
     fn report_error(&mut self, why: String) {
-        let place = self.container.place();
+        let path = self.container.path();
         self.pods
             .record(&self.container, TailerStatus::failed(why.clone()));
         if why != self.last_error {
-            tracing::warn!(place, "failed to read container logs: {why}");
+            tracing::warn!(place = path, "failed to read container logs: {why}");
             self.last_error = why;
         }
     }
@@ -399,6 +410,7 @@ impl ContainerLogId {
         let ended = state.and_then(|state| state.terminated.as_ref());
         let last = status.last_state.as_ref();
         let last = last.and_then(|state| state.terminated.as_ref());
+
         let id = |id: &Option<String>| match text(id) {
             "" => None,
             id => Some(xxh64(id.as_bytes(), 0).max(1)),
@@ -413,6 +425,7 @@ impl ContainerLogId {
             Some(present) => (present, ended),
             None => (previous?, last),
         };
+
         let is_known = match position {
             None => true,
             // Only the approximate time of the position is known.
@@ -430,6 +443,7 @@ impl ContainerLogId {
                 successor: Some(instance),
             });
         }
+
         let exit_code = ended.map_or(0, |ended| ended.exit_code);
         Some(Self {
             instance,
@@ -476,7 +490,7 @@ mod tests {
         ContainerLogId::find(&serde_json::from_value(pod).unwrap(), "app", position)
     }
 
-    fn ended(id: &str) -> Value {
+    fn terminated_state(id: &str) -> Value {
         json!({ "terminated": { "exitCode": 1, "containerID": id } })
     }
 
@@ -485,7 +499,7 @@ mod tests {
         let [one, two] = ["c://1", "c://2"].map(|id| xxh64(id.as_bytes(), 0));
         let runs = || json!({ "running": {} });
         let found = |position| {
-            let instance_log = instance_log(runs(), ended("c://1"), position).unwrap();
+            let instance_log = instance_log(runs(), terminated_state("c://1"), position).unwrap();
             (
                 instance_log.instance,
                 instance_log.has_ended,
@@ -501,9 +515,10 @@ mod tests {
             "position without an instance"
         );
         // A container that waits to restart serves the last instance's log.
-        let waits = instance_log(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
+        let waits =
+            instance_log(json!({ "waiting": {} }), terminated_state("c://1"), None).unwrap();
         assert_eq!((waits.instance, waits.next()), (one, NextStep::Later));
-        let is_finished = instance_log(ended("c://2"), json!({}), None).unwrap();
+        let is_finished = instance_log(terminated_state("c://2"), json!({}), None).unwrap();
         assert!(is_finished.has_ended && is_finished.has_next);
         assert_eq!(
             instance_log(json!({ "waiting": {} }), json!({}), None),

@@ -19,7 +19,7 @@ use engine::{
 use kube::Client;
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
-use support::{clock, scrape::status::moment, sharding::ClusteringBlock};
+use support::{clock, scrape::status::format_time, sharding::ClusteringBlock};
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 
@@ -51,7 +51,7 @@ pub(super) struct TailerOptions<'a> {
 /// State shared by all tailers.
 pub(super) struct PodLogSource {
     client: Client,
-    outlet: SourceOutput,
+    output: SourceOutput,
     wal: wal::Wal,
     from_end: bool,
     /// Positions imported from Alloy, as Unix microseconds by container.
@@ -108,7 +108,7 @@ impl TailerState {
         }
         let pods = PodLogSource {
             client: options.server.access()?.connect(Arc::new(())).await?,
-            outlet: SourceOutput::new(ctx, options.forward_to),
+            output: SourceOutput::new(ctx, options.forward_to),
             wal: ctx.services().wal().clone(),
             from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,
@@ -131,12 +131,12 @@ impl TailerState {
         let shown = containers.iter().filter_map(|named| {
             let status = statuses.get(&named.container)?;
             let mut shown = Object::default();
-            shown.insert("labels", object(named.container.labels.iter()));
-            shown.insert("discovery_labels", object(named.target.iter()));
+            shown.insert("labels", labels_to_value(named.container.labels.iter()));
+            shown.insert("discovery_labels", labels_to_value(named.target.iter()));
             if let Some(error) = &status.error {
                 shown.insert("last_error", Value::from(&**error));
             }
-            shown.insert("update_time", Value::from(moment(status.time)));
+            shown.insert("update_time", Value::from(format_time(status.time)));
             Some(("target", shown))
         });
         shown.collect()
@@ -144,7 +144,7 @@ impl TailerState {
 }
 
 /// Converts labels to a configuration value.
-pub(super) fn object<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+pub(super) fn labels_to_value<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
     Value::object(labels.map(|(name, value)| (name.to_owned(), Value::from(value))))
 }
 
@@ -218,7 +218,7 @@ pub(super) struct NamedContainer {
 
 /// Assigns names to containers. A container that appears with several label sets is read once per
 /// set.
-pub(super) fn named(
+pub(super) fn name_containers(
     containers: impl IntoIterator<Item = (Container, Target)>,
 ) -> Vec<NamedContainer> {
     let mut all: BTreeMap<String, BTreeMap<Container, Target>> = BTreeMap::new();
@@ -238,7 +238,7 @@ pub(super) fn named(
 }
 
 /// Converts containers to the input of [`ReaderManager::set`].
-pub(super) fn targets(containers: &[NamedContainer]) -> Vec<(String, Container)> {
+pub(super) fn reader_targets(containers: &[NamedContainer]) -> Vec<(String, Container)> {
     let targets = containers.iter();
     let targets = targets.map(|named| (named.name.clone(), named.container.clone()));
     targets.collect()
@@ -261,7 +261,9 @@ mod tests {
                 let target = Target::new(known.into_iter().chain([*label]));
                 (Container::new(&target, "a.b", false).unwrap(), target)
             });
-            let names = named(containers).into_iter().map(|named| named.name);
+            let names = name_containers(containers)
+                .into_iter()
+                .map(|named| named.name);
             names.collect::<Vec<_>>()
         };
         let ports = [("__address__", "h:1"), ("__address__", "h:2")];

@@ -43,7 +43,9 @@ pub(super) fn handler_name(component: &str) -> String {
     format!("positions of {component}")
 }
 
-pub(super) fn encode<const N: usize>(positions: impl Iterator<Item = (u64, [u64; N])>) -> Bytes {
+pub(super) fn encode_positions<const N: usize>(
+    positions: impl Iterator<Item = (u64, [u64; N])>,
+) -> Bytes {
     let mut body = Vec::new();
     for (target, position) in positions {
         body.put_u64(target);
@@ -53,7 +55,7 @@ pub(super) fn encode<const N: usize>(positions: impl Iterator<Item = (u64, [u64;
 }
 
 /// Failures are ignored: a member with an older checkpoint, or none, only rereads more lines.
-pub(super) async fn broadcast(cluster: ClusterNode, component: Arc<str>, body: Bytes) {
+pub(super) async fn send_to_peers(cluster: ClusterNode, component: Arc<str>, body: Bytes) {
     let request = PeerRequest {
         component: handler_name(&component),
         signal: Signal::Logs,

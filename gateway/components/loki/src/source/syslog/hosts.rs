@@ -19,12 +19,16 @@ pub(super) struct HostCache {
 
 impl HostCache {
     /// Looks up a sender, keeping at most `hosts_max` in the cache.
-    pub(super) async fn of(&mut self, address: IpAddr, hosts_max: usize) -> Arc<SyslogPeer> {
+    pub(super) async fn resolve_cached(
+        &mut self,
+        address: IpAddr,
+        hosts_max: usize,
+    ) -> Arc<SyslogPeer> {
         if let Some(at) = self.known.get_index_of(&address) {
             self.known.move_index(at, self.known.len() - 1);
             return self.known[self.known.len() - 1].clone();
         }
-        let peer = Arc::new(peer(address).await);
+        let peer = Arc::new(resolve_peer(address).await);
         if self.known.len() >= hosts_max {
             self.known.shift_remove_index(0);
         }
@@ -34,7 +38,7 @@ impl HostCache {
 }
 
 /// Resolves an address to its host names.
-pub(super) async fn peer(address: IpAddr) -> SyslogPeer {
+pub(super) async fn resolve_peer(address: IpAddr) -> SyslogPeer {
     // Unmap IPv4 addresses that arrived on an IPv6 socket.
     let address = address.to_canonical();
     let names = timeout(LOOKUP_TIMEOUT, names_of(address)).await;
@@ -52,11 +56,14 @@ mod tests {
     async fn cache_evicts_least_recently_used_sender() {
         let mut hosts = HostCache::default();
         let address = |last| IpAddr::from([127, 0, 0, last]);
-        let first = hosts.of(address(1), 2).await;
+        let first = hosts.resolve_cached(address(1), 2).await;
         assert_eq!(first.address, "127.0.0.1");
-        hosts.of(address(2), 2).await;
-        assert!(Arc::ptr_eq(&first, &hosts.of(address(1), 2).await));
-        hosts.of(address(3), 2).await;
+        hosts.resolve_cached(address(2), 2).await;
+        assert!(Arc::ptr_eq(
+            &first,
+            &hosts.resolve_cached(address(1), 2).await
+        ));
+        hosts.resolve_cached(address(3), 2).await;
         let known: Vec<&IpAddr> = hosts.known.keys().collect();
         assert_eq!(known, [&address(1), &address(3)]);
     }

@@ -82,7 +82,8 @@ impl SyslogReader {
 
     /// Logs that a message was truncated at `bytes_max`.
     pub(super) fn cut_off(&self, bytes_max: usize) {
-        let (listener, argument) = (&self.listener, "max_message_length");
+        let listener = &self.listener;
+        let argument = "max_message_length";
         listener
             .failures
             .cut_off(&listener.component, bytes_max, argument);
@@ -101,6 +102,7 @@ impl SyslogReader {
             let cisco = block.rfc3164_cisco_components;
             SyslogMessage::read(text, cisco.map(|block| block.parts()))
         };
+
         if !is_raw && !message.is_known {
             self.listener.counts.errors.inc();
             if needs_header && message.priority.is_none() && message.time.is_none() {
@@ -112,6 +114,7 @@ impl SyslogReader {
                 "syslog message has an unknown format; ingesting it as plain text"
             );
         }
+
         if message.text.is_empty() {
             self.listener.counts.empty.inc();
             match (block.rfc5424_allow_empty_msg, message.data) {
@@ -121,9 +124,11 @@ impl SyslogReader {
                 (_, data) => message.text = data,
             }
         }
+
         let Some(labels) = self.labels(&message, peer) else {
             return self.dropped("relabel");
         };
+
         let block = &self.listener.block;
         let knows_year = block.rfc3164_default_to_current_year;
         let time = message.time.filter(|_| block.use_incoming_timestamp);
@@ -169,6 +174,7 @@ impl SyslogReader {
             ] {
                 set.push(name, value);
             }
+
             if self.listener.block.label_structured_data {
                 for (id, name, value) in message.data() {
                     let id = id.replace('@', "_");

@@ -212,7 +212,8 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<S3Backend, ComponentError> {
-        let (uploader, mut headers) = (&self.s3_uploader, HeaderMap::new());
+        let uploader = &self.s3_uploader;
+        let mut headers = HeaderMap::new();
         // Sending a default would need more permissions, and not every service supports these.
         for (header, argument, value, default) in [
             ("x-amz-acl", "acl", &uploader.acl, "private"),
@@ -235,6 +236,7 @@ impl ExporterArguments for Arguments {
         {
             headers.insert(CONTENT_ENCODING, HeaderValue::from_static(name));
         }
+
         Ok(S3Backend {
             archive: S3Archive::new(&uploader.archive, uploader.disable_ssl)?,
             arguments: self.clone(),
@@ -255,7 +257,8 @@ pub(crate) struct S3Backend {
 
 impl S3Backend {
     async fn attempt(&self, request: ExportRequest) -> Result<DeliveryVerdict, DeliveryVerdict> {
-        let (signal, keys) = (request.otlp()?, &self.arguments.resource_attrs_to_s3);
+        let signal = request.otlp()?;
+        let keys = &self.arguments.resource_attrs_to_s3;
         let mut memory = working_memory(&self.budget, &request);
         let groups = by_resource(signal, &request.frame.bytes, &mut memory, |resource| {
             (
@@ -263,8 +266,10 @@ impl S3Backend {
                 string_attribute(resource, &keys.s3_prefix),
             )
         })?;
+
         let time = Timestamp::try_from(request.accepted_at).unwrap_or_else(|_| clock::timestamp());
-        let (mut outcomes, mut groups) = (AttemptOutcomes::default(), groups.into_iter());
+        let mut outcomes = AttemptOutcomes::default();
+        let mut groups = groups.into_iter();
         while let Some(((bucket, prefix), group)) = groups.next() {
             let claim = self.write_ids.claim(&request, &group.body);
             let Some(url) =
@@ -307,14 +312,14 @@ impl S3Backend {
             uploader.s3_base_prefix,
             prefix.unwrap_or(&uploader.archive.s3_prefix)
         );
+
         let id = match uploader.unique_key_func_name {
             ObjectIdFormat::Number => object_id::format_number(id),
             ObjectIdFormat::Uuid => id.to_string(),
         };
-        let (format, (_, compression)) = (
-            self.arguments.marshaler.format.extension(),
-            uploader.compression.codec_and_extension(),
-        );
+        let format = self.arguments.marshaler.format.extension();
+        let (_, compression) = uploader.compression.codec_and_extension();
+
         let key = format!(
             "{}{signal}_{id}.{format}{compression}",
             self.archive.key_prefix(&directory, time)

@@ -193,7 +193,7 @@ impl RecordStore for ClickhouseStore {
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
-        let (table, row) = row::encode(context, item)?;
+        let (table, row) = row::encode_row(context, item)?;
         out.push(format!("{}{row}\n", char::from(table as u8)))
     }
 

@@ -41,14 +41,18 @@ const DESCRIBED_BYTES_MAX: u64 = 1 << 20;
 
 /// Formats a request for live debugging, as at `detailed` verbosity.
 pub fn describe(otlp: &OtlpPayload) -> String {
-    let (signal, items, length) = (otlp.signal(), otlp.items(), otlp.frame().plain_length);
+    let signal = otlp.signal();
+    let items = otlp.items();
+    let length = otlp.frame().plain_length;
     if length > DESCRIBED_BYTES_MAX {
         return format!("{items} items of {signal} in {length} bytes: too large to display\n");
     }
     let text = otlp
         .bytes()
         .map_err(|error| error.to_string())
-        .and_then(|body| detailed::text(signal, &body).map_err(|error| error.to_string()));
+        .and_then(|body| {
+            detailed::format_request(signal, &body).map_err(|error| error.to_string())
+        });
     text.unwrap_or_else(|error| {
         format!("{items} items of {signal} that cannot be displayed: {error}\n")
     })
@@ -126,7 +130,8 @@ impl Component {
     /// Writes a batch and records the outcome. Failures are not retried, so that a console cannot
     /// hold up other destinations.
     async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let (signal, items) = (batch.signal(), batch.items());
+        let signal = batch.signal();
+        let items = batch.items();
         let body = batch.payload.otlp_body()?;
         let mut memory = self.ctx.working_memory(&batch);
         if self.printer.verbosity != Verbosity::Basic {
@@ -137,12 +142,14 @@ impl Component {
             };
             memory.reserve(2 * counts.unwrap_or_default().heap_estimate as usize)?;
         }
+
         let printer = self.printer.clone();
         // Decoding is CPU-bound, and writing to a console can block.
-        let shown = tokio::task::spawn_blocking(move || printer.print(signal, items, &body)).await;
-        let shown = shown.unwrap_or_else(|error| Err(error.to_string()));
-        let has_failed = self.is_failing.swap(shown.is_err(), Ordering::Relaxed);
-        let outcome = match shown {
+        let printed =
+            tokio::task::spawn_blocking(move || printer.print(signal, items, &body)).await;
+        let printed = printed.unwrap_or_else(|error| Err(error.to_string()));
+        let has_failed = self.is_failing.swap(printed.is_err(), Ordering::Relaxed);
+        let outcome = match printed {
             Ok(()) => {
                 if has_failed {
                     self.ctx.report(Health::healthy("writing output"));
@@ -158,7 +165,9 @@ impl Component {
                 ItemOutcome::Dropped("not_written")
             }
         };
-        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
+
+        let ledger = self.ctx.services().ledger();
+        let tenant = &batch.context.tenant;
         for outcome in [ItemOutcome::Accepted, outcome] {
             ledger.count(self.ctx.id(), signal, tenant, outcome, items);
         }
@@ -231,7 +240,7 @@ impl DebugPrinter {
 
     fn print(&self, signal: Signal, items: u64, body: &Bytes) -> Result<(), String> {
         if self.sampler.allows(signal, false) {
-            self.summarise(&RequestSummary::of(signal, items, body))
+            self.summarise(&RequestSummary::new(signal, items, body))
                 .map_err(|error| error.to_string())?;
         }
         if self.verbosity == Verbosity::Basic || !self.sampler.allows(signal, true) {
@@ -239,9 +248,11 @@ impl DebugPrinter {
         }
         let text = match (signal.otlp(), self.verbosity) {
             (Some(signal), Verbosity::Detailed) => {
-                detailed::text(signal, body).map_err(|error| error.to_string())
+                detailed::format_request(signal, body).map_err(|error| error.to_string())
             }
-            (Some(signal), _) => normal::text(signal, body).map_err(|error| error.to_string()),
+            (Some(signal), _) => {
+                normal::format_request(signal, body).map_err(|error| error.to_string())
+            }
             (None, Verbosity::Detailed) => {
                 protos::json::profiles_from_protobuf(body).map_err(|error| error.to_string())
             }
@@ -266,6 +277,7 @@ impl DebugPrinter {
             items,
         } = *summary;
         let id = &self.component;
+
         let Some(outputs) = &self.outputs else {
             match signal {
                 Signal::Logs => tracing::info!(
@@ -301,8 +313,9 @@ struct RequestSummary {
 }
 
 impl RequestSummary {
-    fn of(signal: Signal, items: u64, body: &[u8]) -> Self {
-        let (mut resources, mut metrics) = (0, 0);
+    fn new(signal: Signal, items: u64, body: &[u8]) -> Self {
+        let mut resources = 0;
+        let mut metrics = 0;
         for resource in protos::resources(body) {
             resources += 1;
             if signal == Signal::Metrics {

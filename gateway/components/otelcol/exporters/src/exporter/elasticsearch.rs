@@ -56,7 +56,7 @@ use crate::{
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordWriter},
     tenant::enforce_tenant,
-    value::{JsonMap, timestamp, to_map},
+    value::{JsonMap, to_map, to_timestamp},
 };
 
 /// The maximum length of a dataset or namespace in Elastic's naming scheme.
@@ -141,7 +141,7 @@ impl LogstashFormat {
         if !self.enabled {
             return Ok(String::new());
         }
-        let date = strtime::format(&self.date_format, timestamp(time))?;
+        let date = strtime::format(&self.date_format, to_timestamp(time))?;
         Ok(format!("{}{date}", self.prefix_separator))
     }
 }
@@ -186,6 +186,7 @@ impl Arguments {
         if let Some(index) = configured.or(requested) {
             return (format!("{index}{date}"), Json::Null);
         }
+
         let part = |key: &str, default: &str, suffix: &str| {
             let mut part = index_part(find(key).unwrap_or(default));
             part.truncate(part.floor_char_boundary(STREAM_PART_BYTES_MAX - suffix.len()));
@@ -203,6 +204,7 @@ impl Arguments {
             .split_once("/receiver/")
             .and_then(|(_, path)| path.split('/').next())
             .filter(|name| signal == Signal::Metrics && name.ends_with("receiver"));
+
         let dataset =
             part("data_stream.dataset", receiver.unwrap_or("generic"), suffix).replace('-', "_");
         let namespace = part("data_stream.namespace", "default", "") + &date;
@@ -248,16 +250,18 @@ impl Arguments {
         record: &LogRecord,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
-        let (attributes, time) = (to_map(&record.attributes), context.log_time(record));
+        let attributes = to_map(&record.attributes);
+        let time = context.log_time(record);
         let id = attributes
             .get("elasticsearch.document_id")
             .filter(|_| self.logs_dynamic_id);
         let id = id.and_then(Json::as_str).unwrap_or_default();
+
         let (index, stream) = self.route(Signal::Logs, context, &attributes, time);
         let document = match self.mapping.mode {
             MappingMode::Otel => {
                 let fields = document::log_fields(record, &attributes, context);
-                document::complete(fields, time, stream, &attributes, context)
+                document::add_common_fields(fields, time, stream, &attributes, context)
             }
             MappingMode::Bodymap => body_document(record)?,
             MappingMode::Ecs => {
@@ -287,7 +291,7 @@ impl Arguments {
         let mut write = |signal: Signal, time: u64, attributes: &JsonMap, fields: Json| {
             let time = context.time(time);
             let (index, stream) = self.route(signal, context, attributes, time);
-            let document = document::complete(fields, time, stream, attributes, context);
+            let document = document::add_common_fields(fields, time, stream, attributes, context);
             write_document(
                 out,
                 "create",
@@ -296,7 +300,9 @@ impl Arguments {
                 &self.finish_document(document, context),
             )
         };
-        let (attributes, fields) = (to_map(&span.attributes), document::span_fields(span));
+
+        let attributes = to_map(&span.attributes);
+        let fields = document::span_fields(span);
         write(
             Signal::Traces,
             span.start_time_unix_nano,
@@ -368,6 +374,7 @@ impl DocumentMapping for Arguments {
                     Json::from_iter([(format!("metrics.{}", metric.name), field.template)]);
                 let action =
                     json!({ "create": { "_index": index, "dynamic_templates": templates } });
+
                 let document = field.into_document(metric, point, stream, context);
                 let document = self.finish_document(document, context);
                 out.push(format!("{action}\n{document}\n"))

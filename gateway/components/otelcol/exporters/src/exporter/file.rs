@@ -204,9 +204,11 @@ struct FileStore {
 
 impl FileStore {
     fn write(&mut self, request: &ExportRequest) -> Result<DeliveryVerdict, DeliveryVerdict> {
-        let (signal, arguments) = (request.otlp()?, &self.arguments);
+        let signal = request.otlp()?;
+        let arguments = &self.arguments;
         let mut memory = working_memory(&self.budget, request);
         let mut outcomes = AttemptOutcomes::default();
+
         for (path, group) in by_resource(signal, &request.frame.bytes, &mut memory, |resource| {
             arguments.path_of(resource)
         })? {
@@ -219,6 +221,7 @@ impl FileStore {
                 }
                 continue;
             };
+
             let mut message = match arguments.format {
                 FileFormat::Json => otlp_json(signal, &group.body)?,
                 FileFormat::Proto => group.body,

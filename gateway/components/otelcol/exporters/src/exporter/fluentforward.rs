@@ -111,10 +111,12 @@ impl ExporterArguments for Arguments {
         if self.endpoints.is_empty() {
             return Err(ArgumentError::new("endpoints", "must not be empty").into());
         }
+
         let block = self.tls.as_ref().filter(|tls| !tls.insecure);
         let tls = block.map(|tls| tls.client(&[])).transpose()?;
         // Fluentd issues session tickets, but fails the handshakes that use them.
         let tls = tls.map(|tls| Arc::new(tls.without_resumption()));
+
         // The dialer selects TLS by the scheme.
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut urls = Vec::new();
@@ -132,6 +134,7 @@ impl ExporterArguments for Arguments {
                 })?);
             }
         }
+
         let store = ForwardStore {
             arguments: self.clone(),
             urls,
@@ -175,10 +178,12 @@ impl ForwardStore {
                 &json!({ "size": group.items.len(), "chunk": id }),
             )
             .map_err(io::Error::other)?;
+
             let exchange = async {
                 stream.write_all(&event).await?;
                 stream.flush().await?;
-                let (mut response, mut scan) = (Vec::<u8>::new(), Scan::default());
+                let mut response = Vec::<u8>::new();
+                let mut scan = Scan::default();
                 while response.len() < RESPONSE_BYTES_MAX && matches!(scan.end(&response), Ok(None))
                 {
                     if stream.read_buf(&mut response).await? == 0 {
@@ -187,6 +192,7 @@ impl ForwardStore {
                 }
                 Ok(response)
             };
+
             if !timeout(self.timeout(), exchange)
                 .await??
                 .ends_with(id.as_bytes())
@@ -243,11 +249,9 @@ impl RecordStore for ForwardStore {
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
         let mut pending: Vec<_> = keyed::groups(&chunk).into_iter().rev().collect();
-        let (tags, mut urls, active) = (
-            pending.len(),
-            self.urls.clone(),
-            self.arguments.endpoints.len(),
-        );
+        let tags = pending.len();
+        let mut urls = self.urls.clone();
+        let active = self.arguments.endpoints.len();
         urls[..active].rotate_left(self.next.fetch_add(1, Relaxed) % active);
         let mut failures = Vec::new();
         for url in &urls {

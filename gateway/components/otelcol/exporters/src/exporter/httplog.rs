@@ -27,7 +27,7 @@ use crate::{
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
-    value::{text, to_json},
+    value::{to_json, to_text},
 };
 
 /// The size of Fluent Bit's chunks.
@@ -122,7 +122,7 @@ impl RecordStore for HttpLogStore {
             return Err(EncodeError::SIGNAL);
         };
         let value = to_json(record.body.as_ref());
-        let body = text(&value);
+        let body = to_text(&value);
         out.push(match self.framing {
             BodyFraming::Array => format!(",{body}"),
             BodyFraming::Lines => format!("{body}\n"),

@@ -196,10 +196,10 @@ impl RecordStore for InfluxStore {
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
         match item {
-            OtlpItem::Log(record) => schema::log(record, context, &self.log_dimensions, out),
-            OtlpItem::Span(span) => schema::span(span, context, &self.span_dimensions, out),
+            OtlpItem::Log(record) => schema::write_log(record, context, &self.log_dimensions, out),
+            OtlpItem::Span(span) => schema::write_span(span, context, &self.span_dimensions, out),
             OtlpItem::Point(metric, point) => {
-                schema::point(metric, point, context, self.metrics_schema, out)
+                schema::write_point(metric, point, context, self.metrics_schema, out)
             }
         }
     }

@@ -100,7 +100,7 @@ impl RecordStore for JaegerStore {
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
         match item {
-            OtlpItem::Span(span) => out.push(span::encode(span, context)?),
+            OtlpItem::Span(span) => out.push(span::encode_span(span, context)?),
             _ => Err(EncodeError::SIGNAL),
         }
     }
@@ -114,7 +114,8 @@ impl RecordStore for JaegerStore {
         chunk: RecordChunk<'_>,
         _: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let (codec, batch) = (self.codec, chunk.body);
+        let codec = self.codec;
+        let batch = chunk.body;
         let message = offload(batch.len(), move || {
             let mut request = Vec::new();
             protos::write::bytes(&mut request, 1, &batch);

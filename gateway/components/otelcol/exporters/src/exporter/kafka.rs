@@ -265,6 +265,7 @@ impl ProducerBlock {
                 return Err(ArgumentError::new("compression", why));
             }
         };
+
         let level = self.compression_params.as_ref().map(|params| params.level);
         let level = level.filter(|level| !matches!(level, -1 | 0));
         let levels = match codec {
@@ -305,6 +306,7 @@ impl Arguments {
                 Ok(())
             }
         };
+
         exclusive(
             self.partition_logs_by_resource_attributes,
             self.partition_logs_by_trace_id,
@@ -314,15 +316,16 @@ impl Arguments {
         for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
             let route = self
                 .route(signal)
-                .map_err(|why| ArgumentError::new(name(signal), why))?;
+                .map_err(|why| ArgumentError::new(signal_name(signal), why))?;
             exclusive(
                 !route.key_from_metadata.is_empty(),
                 route.partition.is_some(),
-                name(signal),
+                signal_name(signal),
                 "sets message_key_from_metadata_key, which conflicts with the signal's \
                  partition_* argument",
             )?;
         }
+
         let producer = |error: ArgumentError| ArgumentError::new("producer", error);
         self.producer.method().map_err(producer)?;
         self.producer.acks().map(drop).map_err(producer)
@@ -364,6 +367,7 @@ impl Arguments {
             ..SignalTopicBlock::default()
         };
         let block = block.as_ref().unwrap_or(&old);
+
         let partition = match signal {
             Signal::Logs if self.partition_logs_by_trace_id => Some(messages::PartitionKey::Trace),
             Signal::Logs if self.partition_logs_by_resource_attributes => {
@@ -375,6 +379,7 @@ impl Arguments {
             Signal::Traces if self.partition_traces_by_id => Some(messages::PartitionKey::Trace),
             _ => None,
         };
+
         Ok(SignalRoute {
             encoding: MessageEncoding::named(signal, &block.encoding)?,
             topic: match block.topic.as_str() {
@@ -391,7 +396,7 @@ impl Arguments {
 
     /// Creates the producer without connecting.
     fn writer(&self) -> Result<Producer, ComponentError> {
-        let wrong = |error: ArgumentError| format!("producer.{error}");
+        let invalid = |error: ArgumentError| format!("producer.{error}");
         let access = access(
             &self.brokers,
             &self.client_id,
@@ -408,8 +413,8 @@ impl Arguments {
         Ok(Producer::new(
             access,
             ProducerOptions {
-                acks: producer.acks().map_err(wrong)?,
-                compression: producer.method().map_err(wrong)?,
+                acks: producer.acks().map_err(invalid)?,
+                compression: producer.method().map_err(invalid)?,
                 partitioner: self.record_partitioner.partitioner(),
                 timeout: otelcol_shared::blocks::limit(self.timeout),
                 bytes_max: usize::try_from(producer.max_message_bytes).unwrap_or(usize::MAX),
@@ -421,7 +426,7 @@ impl Arguments {
     }
 }
 
-fn name(signal: Signal) -> &'static str {
+fn signal_name(signal: Signal) -> &'static str {
     match signal {
         Signal::Logs => "logs",
         Signal::Metrics => "metrics",
@@ -456,11 +461,13 @@ impl graph::Component for Component {
             routes.push(arguments.route(signal)?);
         }
         let context_keys = routes.iter().flat_map(SignalRoute::context_keys).collect();
+
         let bytes_max = arguments.producer.max_message_bytes;
         let mut queue = arguments.sending_queue.settings();
         if let Some(queue) = &mut queue {
             queue.merge_bytes_max = queue.merge_bytes_max.min(bytes_max);
         }
+
         let cluster = KafkaDestination {
             writer: arguments.writer()?,
             has_retry_limit: !arguments.retry_on_failure.max_elapsed_time.is_zero(),
@@ -473,6 +480,7 @@ impl graph::Component for Component {
             }),
         };
         admit(&ctx, &cluster)?;
+
         let settings = DeliverySettings {
             queue,
             retry: arguments.retry_on_failure.settings(),
@@ -547,7 +555,7 @@ impl KafkaDestination {
             Err(error) if error.is_unreachable() && self.has_retry_limit => {
                 DeliveryVerdict::retry(RetryCause::Unreachable, None, error.to_string())
             }
-            Err(error) => verdict(&error, self.has_dynamic_topics),
+            Err(error) => classify_error(&error, self.has_dynamic_topics),
         }
     }
 }
@@ -563,8 +571,9 @@ impl Destination for KafkaDestination {
 }
 
 /// Maps a Kafka error to a delivery result.
-fn verdict(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdict {
-    let (after, message) = (None, error.to_string());
+fn classify_error(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdict {
+    let after = None;
+    let message = error.to_string();
     match error.code {
         ErrorCode::MessageSizeTooLarge | ErrorCode::MessageBatchTooLarge => {
             DeliveryVerdict::TooLarge { message }
@@ -609,6 +618,7 @@ mod tests {
             ("otlp_spans", MessageEncoding::Protobuf)
         );
         assert!(arguments.writer().is_ok());
+
         let old = "protocol_version = \"2.1.0\"\ntopic = \"all\"\nencoding = \"otlp_json\"\n\
                    logs {\ntopic = \"lines\"\nencoding = \"raw\"\n}";
         let old = decode::<Arguments>(old).unwrap();
@@ -621,6 +631,7 @@ mod tests {
             (&*routes[1].topic, routes[1].encoding),
             ("all", MessageEncoding::Json)
         );
+
         for (bad, part) in [
             ("brokers = []", "at least one broker"),
             ("metrics {\nencoding = \"raw\"\n}", "otlp_json"),
@@ -661,7 +672,7 @@ mod tests {
 
     #[test]
     fn classifies_broker_errors() {
-        let of = |code| verdict(&KafkaError::new(code, ""), false);
+        let of = |code| classify_error(&KafkaError::new(code, ""), false);
         let large = of(ErrorCode::MessageSizeTooLarge);
         assert!(matches!(large, DeliveryVerdict::TooLarge { .. }));
         let moved = of(ErrorCode::NotLeaderForPartition);
@@ -672,7 +683,7 @@ mod tests {
         assert!(matches!(invalid, DeliveryVerdict::Refused(_)));
         let timeout = of(ErrorCode::OperationTimedOut);
         assert!(matches!(timeout, DeliveryVerdict::Unready { .. }));
-        let one_of_many = verdict(
+        let one_of_many = classify_error(
             &KafkaError::new(ErrorCode::TopicAuthorizationFailed, ""),
             true,
         );

@@ -63,7 +63,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
     placement::BackendRing,
-    resolver::{ResolverBlock, endpoint},
+    resolver::{ResolverBlock, with_default_port},
     routing::RoutingKey,
 };
 use super::otlp;
@@ -142,7 +142,7 @@ impl OtlpSettings {
         otlp::Arguments {
             timeout: self.timeout,
             client: otlp::GrpcClientBlock {
-                endpoint: endpoint(backend),
+                endpoint: with_default_port(backend),
                 connection: self.client.clone(),
             },
             retry_on_failure: self.retry.clone(),
@@ -245,6 +245,7 @@ impl graph::Component for Component {
                 has_failed = true;
             }
         };
+
         let queue = self.arguments.sending_queue.as_ref();
         let left_in = queue.and_then(SendingQueue::left_in);
         let unsent = QueueImporter {
@@ -269,7 +270,8 @@ impl Component {
         let otlp_settings = &self.arguments.protocol.otlp;
         let exporter = otlp_settings.to(backend, &self.arguments.debug_metrics);
         let (settings, destination) = exporter.delivery()?;
-        let (name, ctx) = (self.queue_name(backend), self.ctx.clone());
+        let name = self.queue_name(backend);
+        let ctx = self.ctx.clone();
         let destination = Arc::new(destination);
         let sender = QueueSender::for_family(PayloadFamily::Otlp, name, ctx, settings, destination);
         Ok(sender.sharing(&self.pauses))
@@ -316,7 +318,7 @@ impl Component {
             self.change(&present, &mut running).await;
         }
         drop(removal.lock().await);
-        end(running.into_values()).await;
+        stop_senders(running.into_values()).await;
         Ok(())
     }
 
@@ -335,7 +337,7 @@ impl Component {
         self.pool.store(pool.into());
         let gone = running.extract_if(.., |backend, _| !present.contains(backend));
         let gone: Vec<RunningSender> = gone.map(|(_, running)| running).collect();
-        end(gone).await;
+        stop_senders(gone).await;
     }
 
     /// Builds a pool for `backends`, reusing existing senders.
@@ -395,12 +397,13 @@ impl Component {
         key: &QueueKey,
         removal: &Removal,
     ) -> Result<(), ComponentError> {
-        let log = self.ctx.services().wal().clone();
-        let Some(queue) = log.find_queue(name) else {
+        let wal = self.ctx.services().wal().clone();
+        let Some(queue) = wal.find_queue(name) else {
             return Ok(());
         };
         let failed = |error: wal::Error| error.to_string();
         let mut reader = queue.reader().map_err(failed)?;
+
         while queue.pending_records() > 0 {
             let Ok(first) = timeout(READ_WAIT, reader.next()).await else {
                 continue;
@@ -418,11 +421,14 @@ impl Component {
             }
         }
         drop(reader);
-        let under_way = removal.clone().lock_owned().await;
-        let (ctx, name, key) = (self.ctx.clone(), name.to_owned(), key.clone());
+
+        let guard = removal.clone().lock_owned().await;
+        let ctx = self.ctx.clone();
+        let name = name.to_owned();
+        let key = key.clone();
         let remove = move || {
-            let _under_way = under_way;
-            let Some(account) = log.remove_unused_queue(&name)? else {
+            let _guard = guard;
+            let Some(account) = wal.remove_unused_queue(&name)? else {
                 return Ok(());
             };
             // Carry the queue's counts over to the component's own ID.
@@ -437,6 +443,7 @@ impl Component {
             }
             Ok(())
         };
+
         let removed = tokio::task::spawn_blocking(remove).await;
         Ok(removed?.map_err(failed)?)
     }
@@ -465,17 +472,21 @@ impl Component {
 
     async fn route_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
-        let (signal, key) = (otlp.signal(), self.arguments.routing_key);
+        let signal = otlp.signal();
+        let key = self.arguments.routing_key;
         if !key.applies_to(signal) {
-            let (id, key) = (self.ctx.id(), key.as_str());
+            let id = self.ctx.id();
+            let key = key.as_str();
             let message = format!("{id} does not accept {signal} with routing_key {key}");
             return Err(Refusal::invalid("unsupported", message));
         }
+
         let pool = self.pool.load_full();
         if pool.senders.is_empty() {
             let message = format!("{} has no backends yet", self.ctx.id());
             return Err(Refusal::unavailable("no_backend", message));
         }
+
         let body = otlp
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
@@ -486,6 +497,7 @@ impl Component {
             let sender = &pool.senders[part.bucket as usize].1;
             return Ok(sender.consume(batch).await?.with_role(&role));
         }
+
         let staged = parts.into_iter().map(|part| {
             let batch = Batch {
                 context: batch.context.clone(),
@@ -529,7 +541,7 @@ impl RunningSender {
 }
 
 /// Stops senders and waits for them.
-async fn end(running: impl IntoIterator<Item = RunningSender>) {
+async fn stop_senders(running: impl IntoIterator<Item = RunningSender>) {
     let ending = running.into_iter().map(|running| {
         running.stop.cancel();
         running.task

@@ -135,17 +135,18 @@ impl RecordStore for LogFileStore {
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
         for (path, group) in keyed::groups(&chunk) {
-            let (arguments, file, body) =
-                (self.arguments.clone(), PathBuf::from(&path), group.body);
+            let arguments = self.arguments.clone();
+            let file = PathBuf::from(&path);
+            let body = group.body;
             let turn = self.turn.clone().lock_owned().await;
             let written = spawn_blocking(move || {
                 let _turn = turn;
                 // The link comes first, so that its failure does not repeat the lines.
                 if !arguments.symlink_path.is_empty() {
-                    link(Path::new(&arguments.symlink_path), &file)
+                    create_link(Path::new(&arguments.symlink_path), &file)
                         .map_err(|error| io::Error::other(format!("symlink_path: {error}")))?;
                 }
-                append(&file, &arguments.lines.codec().compress(&body))
+                append_whole(&file, &arguments.lines.codec().compress(&body))
             });
             if let Err(error) = written.await.map_err(busy)? {
                 record_write_error(
@@ -189,8 +190,9 @@ fn check_path(path: &Path, link: Option<&Path>) -> Result<(), EncodeError> {
 }
 
 /// Appends all bytes or none, because a partial gzip member makes the rest of a file unreadable.
-fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (mut file, undo_path) = (open_locked(path)?, undo_path(path));
+fn append_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = open_locked(path)?;
+    let undo_path = undo_path(path);
     let metadata = file.metadata()?;
     let mut length = metadata.len();
     if let Ok(saved) = fs::read(&undo_path)
@@ -221,7 +223,7 @@ fn undo_path(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{:016x}.undo", xxh3_64(name.as_encoded_bytes())))
 }
 
-fn link(path: &Path, target: &Path) -> io::Result<()> {
+fn create_link(path: &Path, target: &Path) -> io::Result<()> {
     let target = std::path::absolute(target)?;
     match fs::read_link(path) {
         Ok(current) if current == target => return Ok(()),
@@ -246,7 +248,7 @@ mod tests {
                 format!("[{},2,4]", path.metadata().unwrap().ino()),
             )
             .unwrap();
-            append(&path, b"c\n").unwrap();
+            append_whole(&path, b"c\n").unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), expected);
             assert!(!undo_path(&path).exists());
         }

@@ -49,7 +49,7 @@ use crate::{
     queued::{DeliveryBlocks, ExporterArguments},
     records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
     tenant::enforce_tenant,
-    value::{rfc3339, to_json},
+    value::{format_rfc3339, to_json},
 };
 
 const DEFAULT_PORT: u16 = 5044;
@@ -174,8 +174,8 @@ impl LogstashStore {
             timeout(self.timeout, stream.read_exact(&mut response)).await??;
             // A lower number is a keep-alive or a partial acknowledgement.
             match response {
-                [b'2', b'A', sequence @ ..] if sequence == number(events) => return Ok(()),
-                [b'2', b'A', sequence @ ..] if sequence < number(events) => {}
+                [b'2', b'A', sequence @ ..] if sequence == encode_u32(events) => return Ok(()),
+                [b'2', b'A', sequence @ ..] if sequence < encode_u32(events) => {}
                 _ => {
                     return Err(io::Error::other(
                         "the response is not a Lumberjack acknowledgement",
@@ -186,7 +186,7 @@ impl LogstashStore {
     }
 }
 
-fn number(value: usize) -> [u8; 4] {
+fn encode_u32(value: usize) -> [u8; 4] {
     (value as u32).to_be_bytes()
 }
 
@@ -205,7 +205,7 @@ impl RecordStore for LogstashStore {
             message => json!({ "message": message }),
         };
         if event.get("@timestamp").is_none() {
-            event["@timestamp"] = rfc3339(context.log_time(record)).into();
+            event["@timestamp"] = format_rfc3339(context.log_time(record)).into();
         }
         if event.get("@metadata").is_none()
             && let Some(metadata) = record
@@ -233,25 +233,29 @@ impl RecordStore for LogstashStore {
         chunk: RecordChunk<'_>,
         _: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let (events, mut rest, mut frames) = (chunk.records.len(), chunk.body, Vec::<u8>::new());
+        let events = chunk.records.len();
+        let mut rest = chunk.body;
+        let mut frames = Vec::<u8>::new();
         for (sequence, record) in (1..).zip(chunk.records) {
             frames.extend(b"2J");
-            frames.extend(number(sequence));
-            frames.extend(number(record.bytes.len()));
+            frames.extend(encode_u32(sequence));
+            frames.extend(encode_u32(record.bytes.len()));
             frames.extend_from_slice(&rest.split_to(record.bytes.len()));
         }
+
         let window = offload(frames.len(), move || {
             let zlib = Codec::Deflate.compress(&frames);
             [
                 &b"2W"[..],
-                &number(events),
+                &encode_u32(events),
                 b"2C",
-                &number(zlib.len()),
+                &encode_u32(zlib.len()),
                 &zlib[..],
             ]
             .concat()
         });
         let window = window.await.map_err(busy)?;
+
         let first = self.next.fetch_add(self.load_balance.into(), Relaxed);
         let mut failures = Vec::new();
         for index in first..first + self.urls.len() {

@@ -35,7 +35,7 @@ use otelcol_shared::{
     decoded::{with_identity, with_item},
     logfmt,
     severity::SEVERITIES,
-    text::{json_value, plain},
+    text::{format_plain, json_value},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::{
@@ -132,7 +132,8 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (signal, items) = (batch.signal(), batch.items());
+            let signal = batch.signal();
+            let items = batch.items();
             if signal != Signal::Logs {
                 let mut staged = StagedWrites::nothing();
                 let tenant = &batch.context.tenant;
@@ -141,11 +142,12 @@ impl Consumer for Component {
                     .dropped(self.ctx.id(), signal, tenant, "not_logs", items);
                 return Ok(staged);
             }
+
             let body = batch.payload.otlp()?.bytes();
             let malformed = |reason: String| Refusal::invalid("malformed", reason);
             let body = body.map_err(|error| malformed(error.to_string()))?;
             let mut memory = self.ctx.working_memory(&batch);
-            let (mut loki, failed) = translate(&body, now(), &mut memory)?;
+            let (mut loki, failed) = translate_request(&body, now(), &mut memory)?;
             memory.attach_all(&mut batch.context)?;
             if loki.names_other_tenant(&batch.context.tenant) {
                 if let Some(times) = self.warnings.count("tenant_hint", Instant::now()) {
@@ -159,6 +161,7 @@ impl Consumer for Component {
                 // Clients write the hints that create labels, and must not pick a tenant that way.
                 loki.restrict_to(&batch.context.tenant);
             }
+
             let entries = loki.entries();
             let mut staged = match entries {
                 0 => StagedWrites::nothing(),
@@ -167,6 +170,7 @@ impl Consumer for Component {
                     self.outputs.consume(Batch { payload, ..batch }).await?
                 }
             };
+
             staged.effects.add(&self.total, items);
             staged.effects.add(&self.processed, entries);
             staged.effects.add(&self.failed, failed.count);
@@ -232,7 +236,7 @@ impl ConvertedLines {
 
 /// Converts a request to Loki streams. Every line repeats its resource and scope, so the streams can
 /// be thousands of times larger than the request.
-fn translate(
+fn translate_request(
     body: &[u8],
     now: i64,
     memory: &mut WorkingMemory,
@@ -251,7 +255,7 @@ fn translate(
                         None => {
                             with_item(RequestPart::LogRecord, record, memory, |record, memory| {
                                 lines.add(
-                                    line(record, &resource.attributes, Some(scope), now),
+                                    convert_record(record, &resource.attributes, Some(scope), now),
                                     memory,
                                 )
                             })?
@@ -263,6 +267,7 @@ fn translate(
             },
         )
     };
+
     for entry in resources(body) {
         with_identity(
             RequestPart::Resource,
@@ -279,7 +284,7 @@ fn translate(
 }
 
 /// Converts a record to its labels and entry.
-fn line(
+fn convert_record(
     record: &LogRecord,
     resource: &[KeyValue],
     scope: Option<&InstrumentationScope>,
@@ -287,12 +292,12 @@ fn line(
 ) -> Result<(Labels, LokiEntry), String> {
     let mut attributes = record.attributes.clone();
     add_level(record, &mut attributes);
-    let labels = labels(&attributes, resource);
+    let labels = record_labels(&attributes, resource);
     let left = LineFields::new(&attributes, resource, scope, &labels);
     let line = match line_format(&attributes, resource).as_str() {
         "json" => left.json(record),
         "logfmt" => left.logfmt(record),
-        "raw" => plain(record.body.as_ref()),
+        "raw" => format_plain(record.body.as_ref()),
         other => {
             return Err(format!(
                 "invalid format {other:?} in {FORMAT}, expected json, logfmt or raw"
@@ -300,12 +305,12 @@ fn line(
         }
     };
     let times = [record.time_unix_nano, record.observed_time_unix_nano];
-    Ok((sanitized(labels), loki_entry(line, times, now)))
+    Ok((sanitize_labels(labels), loki_entry(line, times, now)))
 }
 
 fn line_format(attributes: &[KeyValue], resource: &[KeyValue]) -> String {
-    let format = find(resource, FORMAT).or_else(|| find(attributes, FORMAT));
-    format.map_or_else(|| "json".to_owned(), |value| plain(Some(value)))
+    let format = find_attribute(resource, FORMAT).or_else(|| find_attribute(attributes, FORMAT));
+    format.map_or_else(|| "json".to_owned(), |value| format_plain(Some(value)))
 }
 
 /// Creates an entry with the first of `times` that is set.
@@ -318,19 +323,19 @@ fn loki_entry(line: String, times: [u64; 2], now: i64) -> LokiEntry {
     }
 }
 
-fn sanitized(labels: BTreeMap<String, String>) -> Labels {
+fn sanitize_labels(labels: BTreeMap<String, String>) -> Labels {
     labels
         .into_iter()
         .map(|(name, value)| (label_name(&name), value))
         .collect()
 }
 
-fn find<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
+fn find_attribute<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
     let found = attributes.iter().find(|pair| pair.key == name);
     found.and_then(|pair| pair.value.as_ref())
 }
 
-fn text(text: impl Into<String>) -> Option<AnyValue> {
+fn text_value(text: impl Into<String>) -> Option<AnyValue> {
     Some(AnyValue {
         value: Some(Value::StringValue(text.into())),
     })
@@ -348,54 +353,54 @@ fn add_level(record: &LogRecord, attributes: &mut Vec<KeyValue>) {
         ..KeyValue::default()
     };
     match attributes.iter_mut().find(|pair| pair.key == ATTRIBUTES) {
-        None => attributes.push(pair(ATTRIBUTES, text("level"))),
+        None => attributes.push(pair(ATTRIBUTES, text_value("level"))),
         Some(hint) => match hint.value.as_mut().and_then(|value| value.value.as_mut()) {
             Some(Value::StringValue(names)) => names.push_str(",level"),
-            Some(Value::ArrayValue(names)) => names.values.extend(text("level")),
+            Some(Value::ArrayValue(names)) => names.values.extend(text_value("level")),
             _ => {}
         },
     }
-    if find(attributes, "level").is_none() {
-        attributes.push(pair("level", text(*level)));
+    if find_attribute(attributes, "level").is_none() {
+        attributes.push(pair("level", text_value(*level)));
     }
 }
 
 /// Returns a record's labels, keyed by their unsanitized attribute names.
-fn labels(attributes: &[KeyValue], resource: &[KeyValue]) -> BTreeMap<String, String> {
+fn record_labels(attributes: &[KeyValue], resource: &[KeyValue]) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::from([("exporter".to_owned(), "OTLP".to_owned())]);
-    if let Some(service) = find(resource, "service.name") {
-        let service = plain(Some(service));
-        let job = match find(resource, "service.namespace") {
-            Some(namespace) => format!("{}/{service}", plain(Some(namespace))),
+    if let Some(service) = find_attribute(resource, "service.name") {
+        let service = format_plain(Some(service));
+        let job = match find_attribute(resource, "service.namespace") {
+            Some(namespace) => format!("{}/{service}", format_plain(Some(namespace))),
             None => service,
         };
         labels.insert("job".to_owned(), job);
     }
-    if let Some(instance) = find(resource, "service.instance.id") {
-        labels.insert("instance".to_owned(), plain(Some(instance)));
+    if let Some(instance) = find_attribute(resource, "service.instance.id") {
+        labels.insert("instance".to_owned(), format_plain(Some(instance)));
     }
     for (hint, of) in [
-        (find(resource, RESOURCES), resource),
-        (find(attributes, RESOURCES), resource),
-        (find(attributes, ATTRIBUTES), attributes),
+        (find_attribute(resource, RESOURCES), resource),
+        (find_attribute(attributes, RESOURCES), resource),
+        (find_attribute(attributes, ATTRIBUTES), attributes),
     ] {
         let Some(hint) = hint else { continue };
-        for (name, value) in hinted::attributes(of, names(hint)) {
-            labels.insert(name, plain(Some(value)));
+        for (name, value) in hinted::select_attributes(of, hinted_names(hint)) {
+            labels.insert(name, format_plain(Some(value)));
         }
     }
     labels
 }
 
 /// Parses a hint, which is a comma-separated string or a list.
-fn names(hint: &AnyValue) -> Vec<String> {
+fn hinted_names(hint: &AnyValue) -> Vec<String> {
     match &hint.value {
         Some(Value::ArrayValue(list)) => {
-            let names = list.values.iter().map(|value| plain(Some(value)));
+            let names = list.values.iter().map(|value| format_plain(Some(value)));
             names.map(|name| name.trim().to_owned()).collect()
         }
         _ => {
-            let names = plain(Some(hint));
+            let names = format_plain(Some(hint));
             names
                 .split(',')
                 .map(|name| name.trim().to_owned())
@@ -429,7 +434,7 @@ fn is_set(id: &[u8]) -> bool {
     id.iter().any(|byte| *byte != 0)
 }
 
-fn object<'a>(pairs: impl Iterator<Item = &'a KeyValue>) -> Json {
+fn attributes_to_json<'a>(pairs: impl Iterator<Item = &'a KeyValue>) -> Json {
     let members = pairs.map(|pair| (pair.key.clone(), json_value(pair.value.as_ref())));
     Json::Object(members.collect())
 }
@@ -471,14 +476,16 @@ impl<'a> LineFields<'a> {
         if record.flags != 0 {
             members.push(("flags", record.flags.into()));
         }
+
         for (name, pairs) in [
             ("attributes", &self.attributes),
             ("resources", &self.resource),
         ] {
             if !pairs.is_empty() {
-                members.push((name, object(pairs.iter().copied())));
+                members.push((name, attributes_to_json(pairs.iter().copied())));
             }
         }
+
         if let Some(scope) = self.scope {
             // The scope's fields keep this order and are not sorted.
             let mut text = format!("{{\"name\":{}", go_json::text(&scope.name));
@@ -488,7 +495,9 @@ impl<'a> LineFields<'a> {
             }
             if !scope.attributes.is_empty() {
                 text.push_str(",\"attributes\":");
-                text.push_str(&go_json::write(&object(scope.attributes.iter())));
+                text.push_str(&go_json::write(&attributes_to_json(
+                    scope.attributes.iter(),
+                )));
             }
             text.push('}');
             return json_object(&members, Some(("instrumentation_scope", &text)));
@@ -513,18 +522,20 @@ impl<'a> LineFields<'a> {
         if record.flags != 0 {
             set("flags", record.flags.to_string());
         }
+
         for (prefix, attributes) in [
             ("attribute", &self.attributes),
             ("resource", &self.resource),
         ] {
             for pair in attributes {
-                flatten(
+                flatten_value(
                     &format!("{prefix}_{}", pair.key),
                     pair.value.as_ref(),
                     &mut pairs,
                 );
             }
         }
+
         if let Some(scope) = self.scope {
             let prefix = "instrumentation_scope";
             pairs.push((format!("{prefix}_name"), scope.name.clone()));
@@ -533,7 +544,7 @@ impl<'a> LineFields<'a> {
             }
             for pair in &scope.attributes {
                 let name = format!("{prefix}_attribute_{}", pair.key);
-                flatten(&name, pair.value.as_ref(), &mut pairs);
+                flatten_value(&name, pair.value.as_ref(), &mut pairs);
             }
         }
         logfmt::line(pairs.iter().map(|(name, value)| (&**name, &**value)))
@@ -563,15 +574,15 @@ fn body_pairs(body: Option<&AnyValue>) -> Vec<(String, String)> {
             Some(found) => pairs = found,
             None => pairs.push(("msg".to_owned(), text.clone())),
         },
-        Some(Value::KvlistValue(_)) => flatten("", body, &mut pairs),
-        Some(Value::ArrayValue(_)) => flatten("body", body, &mut pairs),
-        Some(_) => pairs.push(("msg".to_owned(), plain(body))),
+        Some(Value::KvlistValue(_)) => flatten_value("", body, &mut pairs),
+        Some(Value::ArrayValue(_)) => flatten_value("body", body, &mut pairs),
+        Some(_) => pairs.push(("msg".to_owned(), format_plain(body))),
     }
     pairs
 }
 
 /// Flattens maps and lists into pairs, joining path segments with underscores.
-fn flatten(name: &str, value: Option<&AnyValue>, pairs: &mut Vec<(String, String)>) {
+fn flatten_value(name: &str, value: Option<&AnyValue>, pairs: &mut Vec<(String, String)>) {
     let below = |part: &str| match name {
         "" => part.to_owned(),
         name => format!("{name}_{part}"),
@@ -580,15 +591,15 @@ fn flatten(name: &str, value: Option<&AnyValue>, pairs: &mut Vec<(String, String
         None => {}
         Some(Value::KvlistValue(map)) => {
             for pair in &map.values {
-                flatten(&below(&pair.key), pair.value.as_ref(), pairs);
+                flatten_value(&below(&pair.key), pair.value.as_ref(), pairs);
             }
         }
         Some(Value::ArrayValue(list)) => {
             for (number, item) in list.values.iter().enumerate() {
-                flatten(&below(&number.to_string()), Some(item), pairs);
+                flatten_value(&below(&number.to_string()), Some(item), pairs);
             }
         }
-        Some(_) => pairs.push((name.to_owned(), plain(value))),
+        Some(_) => pairs.push((name.to_owned(), format_plain(value))),
     }
 }
 
@@ -603,15 +614,15 @@ mod tests {
 
     use super::*;
 
-    fn pair(key: &str, value: &str) -> KeyValue {
+    fn text_attribute(key: &str, value: &str) -> KeyValue {
         KeyValue {
             key: key.to_owned(),
-            value: text(value),
+            value: text_value(value),
             ..KeyValue::default()
         }
     }
 
-    fn request(record: LogRecord, resource: &[(&str, &str)]) -> ExportLogsServiceRequest {
+    fn logs_request(record: LogRecord, resource: &[(&str, &str)]) -> ExportLogsServiceRequest {
         let scope = InstrumentationScope {
             name: "lib".to_owned(),
             version: "1".to_owned(),
@@ -620,7 +631,7 @@ mod tests {
         ExportLogsServiceRequest {
             resource_logs: vec![ResourceLogs {
                 resource: Some(Resource {
-                    attributes: resource.iter().map(|(k, v)| pair(k, v)).collect(),
+                    attributes: resource.iter().map(|(k, v)| text_attribute(k, v)).collect(),
                     ..Resource::default()
                 }),
                 scope_logs: vec![ScopeLogs {
@@ -633,23 +644,26 @@ mod tests {
         }
     }
 
-    fn convert(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
+    fn convert_request(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
         let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
-        translate(&request.encode_to_vec(), 7, &mut memory).unwrap()
+        translate_request(&request.encode_to_vec(), 7, &mut memory).unwrap()
     }
 
     /// Returns the labels and line of one record.
-    fn one(record: LogRecord, resource: &[(&str, &str)]) -> (String, String) {
-        let (loki, failed) = convert(&request(record, resource));
+    fn convert_one(record: LogRecord, resource: &[(&str, &str)]) -> (String, String) {
+        let (loki, failed) = convert_request(&logs_request(record, resource));
         assert_eq!(failed.count, 0);
         let stream = &loki.streams()[0];
         (stream.labels.to_string(), stream.entries[0].line.clone())
     }
 
-    fn record(attributes: &[(&str, &str)]) -> LogRecord {
+    fn sample_record(attributes: &[(&str, &str)]) -> LogRecord {
         LogRecord {
-            body: text("hello <b>"),
-            attributes: attributes.iter().map(|(k, v)| pair(k, v)).collect(),
+            body: text_value("hello <b>"),
+            attributes: attributes
+                .iter()
+                .map(|(k, v)| text_attribute(k, v))
+                .collect(),
             ..LogRecord::default()
         }
     }
@@ -660,7 +674,7 @@ mod tests {
             severity_number: 9,
             severity_text: "Info".to_owned(),
             trace_id: vec![1; 16],
-            ..record(&[
+            ..sample_record(&[
                 ("loki.attribute.labels", "event.name, x"),
                 ("event.name", "e"),
                 ("y", "z"),
@@ -673,7 +687,8 @@ mod tests {
             ("loki.resource.labels", "host.name"),
             ("host.name", "h"),
         ];
-        let (labels, line) = one(hinted, &resource);
+
+        let (labels, line) = convert_one(hinted, &resource);
         assert_eq!(
             labels,
             r#"{event_name="e", exporter="OTLP", host_name="h", instance="i1", job="eu/shop", level="INFO"}"#
@@ -682,12 +697,13 @@ mod tests {
             line,
             r#"{"body":"hello \u003cb\u003e","traceid":"01010101010101010101010101010101","severity":"Info","attributes":{"y":"z"},"resources":{"service.instance.id":"i1","service.name":"shop","service.namespace":"eu"},"instrumentation_scope":{"name":"lib","version":"1"}}"#
         );
-        let (labels, line) = one(record(&[("loki.format", "raw")]), &[]);
+
+        let (labels, line) = convert_one(sample_record(&[("loki.format", "raw")]), &[]);
         assert_eq!(
             (labels.as_str(), line.as_str()),
             (r#"{exporter="OTLP"}"#, "hello <b>")
         );
-        let (_, line) = one(record(&[("a", "b c")]), &[("loki.format", "logfmt")]);
+        let (_, line) = convert_one(sample_record(&[("a", "b c")]), &[("loki.format", "logfmt")]);
         assert_eq!(
             line,
             "hello= <b>= attribute_a=\"b c\" instrumentation_scope_name=lib \
@@ -698,7 +714,7 @@ mod tests {
     #[test]
     fn nested_attributes_become_labels() {
         let inner = KeyValueList {
-            values: vec![pair("b.c", "deep")],
+            values: vec![text_attribute("b.c", "deep")],
         };
         let map = KeyValue {
             key: "a".to_owned(),
@@ -708,7 +724,7 @@ mod tests {
             ..KeyValue::default()
         };
         let list = ArrayValue {
-            values: text("a.b.c").into_iter().collect(),
+            values: text_value("a.b.c").into_iter().collect(),
         };
         let hint = KeyValue {
             key: ATTRIBUTES.to_owned(),
@@ -719,9 +735,12 @@ mod tests {
         };
         let record = LogRecord {
             attributes: vec![map, hint],
-            ..record(&[])
+            ..sample_record(&[])
         };
-        assert_eq!(one(record, &[]).0, r#"{a_b_c="deep", exporter="OTLP"}"#);
+        assert_eq!(
+            convert_one(record, &[]).0,
+            r#"{a_b_c="deep", exporter="OTLP"}"#
+        );
     }
 
     #[test]
@@ -739,13 +758,14 @@ mod tests {
             let record = LogRecord {
                 time_unix_nano: time,
                 observed_time_unix_nano: observed,
-                ..record(&[])
+                ..sample_record(&[])
             };
-            let (loki, _) = convert(&request(record, &[]));
+            let (loki, _) = convert_request(&logs_request(record, &[]));
             loki.streams()[0].entries[0].timestamp_nanoseconds
         };
         assert_eq!((at(5, 6), at(0, 6), at(0, 0)), (5, 6, 7));
-        let (loki, failed) = convert(&request(record(&[("loki.format", "xml")]), &[]));
+        let (loki, failed) =
+            convert_request(&logs_request(sample_record(&[("loki.format", "xml")]), &[]));
         assert_eq!((loki.entries(), failed.count), (0, 1));
         assert!(failed.reason.unwrap().contains("xml"));
     }
@@ -755,10 +775,10 @@ mod tests {
         let budget = MemoryBudget::new(1 << 20);
         let long = "v".repeat(10_000);
         let reserved_for = |records: usize| {
-            let mut request = request(record(&[]), &[("process.command_line", &long)]);
-            request.resource_logs[0].scope_logs[0].log_records = vec![record(&[]); records];
+            let mut request = logs_request(sample_record(&[]), &[("process.command_line", &long)]);
+            request.resource_logs[0].scope_logs[0].log_records = vec![sample_record(&[]); records];
             let mut memory = WorkingMemory::new(&budget, &BatchContext::default());
-            translate(&request.encode_to_vec(), 7, &mut memory).map(|_| budget.used())
+            translate_request(&request.encode_to_vec(), 7, &mut memory).map(|_| budget.used())
         };
 
         assert!(reserved_for(10).unwrap() > 100_000);

@@ -137,7 +137,9 @@ impl DocumentMapping for OpenSearchMapping {
             (OtlpItem::Log(record), mode) => {
                 let attributes = with_stream(to_map(&record.attributes), "record");
                 let document = match mode {
-                    MappingMode::SimpleSchema => document::log(record, &attributes, context),
+                    MappingMode::SimpleSchema => {
+                        document::log_document(record, &attributes, context)
+                    }
                     MappingMode::Bodymap => body_document(record)?,
                 };
                 (
@@ -153,7 +155,7 @@ impl DocumentMapping for OpenSearchMapping {
                     &attributes,
                     context.time(span.start_time_unix_nano),
                 );
-                (index, document::span(span, &attributes, context))
+                (index, document::span_document(span, &attributes, context))
             }
             _ => return Err(EncodeError::SIGNAL),
         };
@@ -202,10 +204,8 @@ impl ExporterArguments for Arguments {
             "" => format!("ss4o_{signal}-{}-{}", self.dataset, self.namespace),
             _ => configured.to_owned(),
         };
-        let (logs, traces) = (
-            name(&self.logs_index, Signal::Logs),
-            name(&self.traces_index, Signal::Traces),
-        );
+        let logs = name(&self.logs_index, Signal::Logs);
+        let traces = name(&self.traces_index, Signal::Traces);
         let mapping = OpenSearchMapping {
             logs: IndexTemplate::parse("logs_index", &logs, &self.logs_index_fallback)?
                 .with_time("logs_index_time_format", &self.logs_index_time_format)?,

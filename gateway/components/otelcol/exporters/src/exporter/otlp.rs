@@ -243,7 +243,7 @@ pub struct GrpcBackend {
 
 /// Why gRPC cannot use these credentials, if it cannot. As in Alloy, this does not fail the
 /// configuration, so that its other components run.
-fn refusal(auth: &dyn ClientAuth, is_encrypted: bool) -> Option<&'static str> {
+fn auth_problem(auth: &dyn ClientAuth, is_encrypted: bool) -> Option<&'static str> {
     if auth.is_secret() && !is_encrypted {
         return Some(
             "would send credentials unencrypted, which gRPC does not allow: remove tls.insecure, or use \
@@ -278,15 +278,18 @@ impl GrpcBackend {
     ) -> Result<Self, ComponentError> {
         let endpoint = client.endpoint.as_str();
         let client = &client.connection;
-        let place = if endpoint.is_empty() {
+        let address = if endpoint.is_empty() {
             "localhost"
         } else {
             endpoint
         };
-        let destination = destination(place, client.tls.insecure)?;
+        let destination = parse_destination(address, client.tls.insecure)?;
         let is_encrypted = destination.scheme_str() == Some("https");
+
         let auth = client.auth.as_ref().map(AuthHandler::client).transpose()?;
-        let refusal = auth.as_deref().and_then(|auth| refusal(auth, is_encrypted));
+        let refusal = auth
+            .as_deref()
+            .and_then(|auth| auth_problem(auth, is_encrypted));
         let authority = match client.authority.as_str() {
             "" => None,
             name => Some(
@@ -299,6 +302,7 @@ impl GrpcBackend {
                 .as_ref()
                 .map(|name: &http::uri::Authority| name.host().to_owned())
         });
+
         let uplink = Uplink::new(link.settings(), client.compression.for_grpc()?, timeout);
         let settings = peers::PeerSettings {
             destination,
@@ -325,6 +329,7 @@ impl GrpcBackend {
             pings: client.keepalive.as_ref().and_then(KeepaliveBlock::pings),
             send_buffer_bytes: buffer("write_buffer_size", client.write_buffer_size)?,
         };
+
         Ok(Self {
             has_endpoint: !endpoint.is_empty(),
             tls: settings.dial.tls.clone(),
@@ -347,10 +352,11 @@ impl GrpcBackend {
                 };
             }
         };
+
         let encoding = self.uplink.prepare(&mut request, &mut headers).await;
         let parts = request.preceding.iter().chain([&request.frame.bytes]);
         let call = OutgoingCall {
-            path: path(signal),
+            path: export_path(signal),
             codec: request.frame.codec,
             message: parts.cloned().collect(),
             headers,
@@ -365,6 +371,7 @@ impl GrpcBackend {
             };
             UplinkResponse { verdict, features }
         });
+
         let verdict = self.uplink.send(&request, encoding, exchange).await;
         verdict.unwrap_or_else(|| {
             DeliveryVerdict::no_response(&self.channel.timeout_error(self.timeout))
@@ -450,7 +457,7 @@ impl KeepaliveBlock {
 }
 
 /// The path of a signal's `Export` method.
-fn path(signal: Signal) -> PathAndQuery {
+fn export_path(signal: Signal) -> PathAndQuery {
     PathAndQuery::from_static(match signal {
         Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
         Signal::Metrics => "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
@@ -464,17 +471,17 @@ impl GrpcClientBlock {
         if self.endpoint.is_empty() {
             return vec![("endpoint", NOWHERE)];
         }
-        let place = self.endpoint.split_once("://");
-        let place = place.map_or(self.endpoint.as_str(), |(_, place)| place);
+        let address = self.endpoint.split_once("://");
+        let address = address.map_or(self.endpoint.as_str(), |(_, address)| address);
         let why = "has a path, which is ignored: gRPC endpoints have none. For OTLP over HTTP use \
              otelcol.exporter.otlphttp";
-        let has_path = place.trim_matches('/').contains('/');
+        let has_path = address.trim_matches('/').contains('/');
         let path = has_path.then_some(("endpoint", why));
         let ConnectionSettings { auth, tls, .. } = &self.connection;
         let auth = auth.as_ref().and_then(|auth| auth.client().ok());
-        let destination = destination(&self.endpoint, tls.insecure);
-        let is_encrypted = destination.is_ok_and(|place| place.scheme_str() == Some("https"));
-        let auth = auth.and_then(|auth| refusal(&*auth, is_encrypted));
+        let destination = parse_destination(&self.endpoint, tls.insecure);
+        let is_encrypted = destination.is_ok_and(|address| address.scheme_str() == Some("https"));
+        let auth = auth.and_then(|auth| auth_problem(&*auth, is_encrypted));
         path.into_iter()
             .chain(auth.map(|why| ("auth", why)))
             .collect()
@@ -489,7 +496,7 @@ const NOWHERE: &str = "is empty: data stays queued until it is set";
 const PORT: u16 = 443;
 
 /// Parses a gRPC endpoint. An `http` or `https` scheme takes precedence over `tls.insecure`.
-fn destination(endpoint: &str, insecure: bool) -> Result<Uri, String> {
+fn parse_destination(endpoint: &str, insecure: bool) -> Result<Uri, String> {
     let fault = |why: &str| format!("client.endpoint: {endpoint:?} {why}: expected host:port");
     let (scheme, rest) = match endpoint.split_once("://") {
         Some(("http", rest)) => ("http", rest),
@@ -549,7 +556,7 @@ mod tests {
             ("ftp://tempo:1", true, None),
             ("", true, None),
         ] {
-            let found = destination(endpoint, insecure);
+            let found = parse_destination(endpoint, insecure);
             match expected {
                 Some(expected) => assert_eq!(found.unwrap(), expected, "{endpoint}"),
                 None => assert!(
@@ -562,9 +569,9 @@ mod tests {
 
     #[test]
     fn pings_are_off_by_default_and_have_a_minimum_interval() {
-        let keepalive = |wait: u64, answer: u64| KeepaliveBlock {
+        let keepalive = |wait: u64, timeout: u64| KeepaliveBlock {
             ping_wait: Duration::from_secs(wait),
-            ping_response_timeout: Duration::from_secs(answer),
+            ping_response_timeout: Duration::from_secs(timeout),
             ping_without_stream: true,
         };
         assert_eq!(keepalive(0, 5).pings(), None);

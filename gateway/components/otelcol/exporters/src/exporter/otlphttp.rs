@@ -278,7 +278,7 @@ impl OtlpHttpBackend {
     /// Returns a message that names the invalid argument.
     pub fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
         let block = &arguments.client;
-        let urls = urls(arguments)?;
+        let urls = signal_urls(arguments)?;
         let known: Vec<&Uri> = urls.iter().flatten().collect();
         let level = |params: &CompressionParams| block.compression.check_level(params.level);
         let headers = header_map(&block.headers)?;
@@ -316,6 +316,7 @@ impl OtlpHttpBackend {
                 return DeliveryVerdict::Pause { message };
             }
         };
+
         let mut headers = self.headers.clone();
         if let Some(auth) = &self.auth
             && let Err(error) = auth.apply(&request.metadata, &mut headers)
@@ -328,8 +329,9 @@ impl OtlpHttpBackend {
         {
             headers.insert(AUTHORIZATION, user.clone());
         }
+
         let encoding = self.uplink.prepare(&mut request, &mut headers).await;
-        request.frame = match self.form.of(signal, request.frame).await {
+        request.frame = match self.form.convert(signal, request.frame).await {
             Ok(frame) => frame,
             Err(verdict) => return verdict,
         };
@@ -343,6 +345,7 @@ impl OtlpHttpBackend {
                 }
             }
         }
+
         let mut post = http::Request::new(Full::new(request.frame.bytes.clone()));
         *post.method_mut() = Method::POST;
         *post.uri_mut() = url.clone();
@@ -365,6 +368,7 @@ impl OtlpHttpBackend {
                 },
             }
         });
+
         let verdict = self.uplink.send(&request, encoding, exchange).await;
         verdict.unwrap_or_else(|| {
             DeliveryVerdict::no_response(&NoResponseError::timeout(&url, self.timeout))
@@ -406,12 +410,12 @@ impl BodyFormat {
     }
 
     /// Converts a body to this format.
-    async fn of(self, signal: Signal, frame: OtlpFrame) -> Result<OtlpFrame, DeliveryVerdict> {
+    async fn convert(self, signal: Signal, frame: OtlpFrame) -> Result<OtlpFrame, DeliveryVerdict> {
         if self.is_passthrough() {
             return Ok(frame);
         }
         let bytes = frame.bytes.len();
-        match offload(bytes, move || self.make(signal, &frame)).await {
+        match offload(bytes, move || self.encode(signal, &frame)).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(message)) => Err(DeliveryVerdict::refused("unreadable", message)),
             // The process is shutting down; the next run sends the request.
@@ -423,7 +427,7 @@ impl BodyFormat {
         }
     }
 
-    fn make(self, signal: Signal, frame: &OtlpFrame) -> Result<OtlpFrame, String> {
+    fn encode(self, signal: Signal, frame: &OtlpFrame) -> Result<OtlpFrame, String> {
         let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let plain = plain.map_err(|error| error.to_string())?;
         let message = match self.encoding {
@@ -482,6 +486,7 @@ impl HttpClientBlock {
         } else {
             &["http/1.1"]
         };
+
         let proxy = match self.proxy_url.as_str() {
             "" => ProxyConfig::from_environment(),
             url => ProxyConfig::explicit(url).context("client")?,
@@ -490,6 +495,7 @@ impl HttpClientBlock {
         let needs_tls = is_encrypted || self.proxy_url.starts_with("https:");
         let duration = |time: Duration| Some(time).filter(|time| !time.is_zero());
         let buffer = |argument, size: Option<ByteSize>| buffer(argument, size.unwrap_or_default());
+
         Ok(client::ClientSettings {
             dial: dial::DialSettings {
                 tls: if needs_tls {
@@ -532,10 +538,10 @@ impl HttpClientBlock {
 
 /// The URL of each signal. As in Alloy, an empty or invalid `client.endpoint` is allowed if a
 /// signal has its own URL. Unlike in Alloy, the data of the other signals stays queued.
-fn urls(arguments: &Arguments) -> Result<[Result<Uri, String>; Signal::ALL.len()], String> {
+fn signal_urls(arguments: &Arguments) -> Result<[Result<Uri, String>; Signal::ALL.len()], String> {
     let has_own = |signal: &Signal| !signal_url(arguments, *signal).is_empty();
     let may_lack = Signal::ALL.iter().any(has_own);
-    let urls = Signal::ALL.map(|signal| url(arguments, signal));
+    let urls = Signal::ALL.map(|signal| build_url(arguments, signal));
     for (signal, url) in Signal::ALL.iter().zip(&urls) {
         if let Err(fault) = url
             && (has_own(signal) || !may_lack)
@@ -565,7 +571,7 @@ fn url_argument(arguments: &Arguments, signal: Signal) -> (String, &str) {
 }
 
 /// Builds a signal's URL, without credentials, because it appears in logs.
-fn url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
+fn build_url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
     let (argument, text) = url_argument(arguments, signal);
     let (mut text, _) = user::split(text);
     if text.is_empty() {

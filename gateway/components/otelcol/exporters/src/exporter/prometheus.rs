@@ -222,7 +222,8 @@ impl Consumer for Component {
 impl Component {
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
-        let (signal, items) = (batch.signal(), batch.items());
+        let signal = batch.signal();
+        let items = batch.items();
         if signal != Signal::Metrics {
             let mut staged = StagedWrites::nothing();
             staged
@@ -230,6 +231,7 @@ impl Component {
                 .dropped(self.ctx.id(), signal, &tenant, "not_metrics", items);
             return Ok(staged);
         }
+
         let mut memory = self.ctx.working_memory(&batch);
         let (converted, transaction) = self.convert(batch.payload.otlp()?, &tenant, &mut memory)?;
         let Converted {
@@ -237,6 +239,7 @@ impl Component {
             written,
             dropped,
         } = converted;
+
         let mut staged = if body.is_empty() {
             StagedWrites::nothing()
         } else {
@@ -246,12 +249,13 @@ impl Component {
         };
         transaction.commit();
         staged.effects.add(&self.forwarded, written.items());
+
         let Dropped {
             delta,
             histogram,
             unnamed,
         } = dropped;
-        for (reason, items, words) in [
+        for (reason, items, message) in [
             (
                 "delta_temporality",
                 delta,
@@ -267,7 +271,7 @@ impl Component {
             staged
                 .effects
                 .dropped(self.ctx.id(), signal, &tenant, reason, items);
-            staged.reject(items, words);
+            staged.reject(items, message);
         }
         Ok(staged)
     }
@@ -286,6 +290,7 @@ impl Component {
         let mut limit = (USUAL_GROWTH * bytes.len()).min(FIRST_OUTPUT_BYTES_MAX);
         let mut charge = BufferCharge::default();
         let limit_max = (memory.bytes_max() / BufferCharge::FACTOR).min(OUTPUT_BYTES_MAX);
+
         loop {
             limit = limit.clamp(1, limit_max.max(1));
             charge.cover(limit, memory);

@@ -184,7 +184,9 @@ impl Component {
     /// Translates a batch. The series change only when the request is committed, because a refused
     /// request is retried.
     async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let (signal, items, tenant) = (batch.signal(), batch.items(), batch.context.tenant.clone());
+        let signal = batch.signal();
+        let items = batch.items();
+        let tenant = batch.context.tenant.clone();
         let mut staged = StagedWrites::nothing();
         if signal != Signal::Metrics {
             staged
@@ -194,7 +196,8 @@ impl Component {
         }
         let body = batch.payload.otlp()?.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let (arguments, memory) = (self.arguments.clone(), self.ctx.working_memory(&batch));
+        let arguments = self.arguments.clone();
+        let memory = self.ctx.working_memory(&batch);
         let owner = tenant.clone();
         let translated = offload(body.len(), move || {
             arguments.translation.translate(&body, &owner, memory)
@@ -204,13 +207,15 @@ impl Component {
             .map_err(|error| Refusal::unavailable("not_translated", error.to_string()))??;
 
         let pending = Mutex::new(Some(translated));
-        let (arguments, store, ctx) =
-            (self.arguments.clone(), self.store.clone(), self.ctx.clone());
+        let arguments = self.arguments.clone();
+        let store = self.store.clone();
+        let ctx = self.ctx.clone();
         staged.effects.then(move || {
             let Some(translated) = pending.lock().take() else {
                 return;
             };
-            let (ledger, memory) = (ctx.services().ledger(), ctx.services().memory());
+            let ledger = ctx.services().ledger();
+            let memory = ctx.services().memory();
             let limit = arguments
                 .max_memory
                 .map_or(memory.limit() / BUDGET_PARTS, |size| size.bytes());
@@ -237,7 +242,8 @@ impl ReadHandler for Component {
             return not_found("/metrics");
         }
         let options = ScrapeOptions::negotiate(&head.headers, &self.arguments);
-        let (store, memory) = (self.store.clone(), self.ctx.services().memory().clone());
+        let store = self.store.clone();
+        let memory = self.ctx.services().memory().clone();
         let expiration = self.arguments.metric_expiration;
         let turn = self.scraping.clone().lock_owned().await;
         let encoded = tokio::task::spawn_blocking(move || {

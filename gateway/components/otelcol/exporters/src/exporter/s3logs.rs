@@ -171,7 +171,7 @@ pub(crate) struct S3LogStore {
     write_ids: WriteIds,
 }
 
-fn unready(error: impl ToString) -> DeliveryVerdict {
+fn unready_verdict(error: impl ToString) -> DeliveryVerdict {
     DeliveryVerdict::Unready {
         message: error.to_string(),
     }
@@ -211,7 +211,12 @@ impl S3LogStore {
 
     /// Returns the headers of an object, if it exists.
     async fn find_object(&self, url: Uri) -> Result<Option<http::HeaderMap>, DeliveryVerdict> {
-        let mut headers = self.archive.signer.sign_get(&url).await.map_err(unready)?;
+        let mut headers = self
+            .archive
+            .signer
+            .sign_get(&url)
+            .await
+            .map_err(unready_verdict)?;
         headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
         let response = self.send(Method::GET, url, headers, Bytes::new()).await?;
         match response.status {
@@ -227,11 +232,12 @@ impl S3LogStore {
 
     /// Finds the end of the numbered objects with a logarithmic number of requests.
     async fn free_index(&self, key: &str) -> Result<u64, DeliveryVerdict> {
-        let (mut low, mut free) = (0, 0);
+        let mut low = 0;
+        let mut free = 0;
         while self.find_object(self.url(key, free)?).await?.is_some() {
             (low, free) = (free + 1, 2 * free + 1);
             if free > INDEX_MAX {
-                return Err(unready(
+                return Err(unready_verdict(
                     "the server reports that every object exists; check endpoint",
                 ));
             }
@@ -313,9 +319,9 @@ impl S3LogStore {
             .signer
             .sign_put(&url, &covered, &body)
             .await
-            .map_err(unready)?;
+            .map_err(unready_verdict)?;
         for (name, value) in covered {
-            headers.insert(name, HeaderValue::from_str(value).map_err(unready)?);
+            headers.insert(name, HeaderValue::from_str(value).map_err(unready_verdict)?);
         }
         let response = self.send(Method::PUT, url, headers, body).await?;
         match response.status {

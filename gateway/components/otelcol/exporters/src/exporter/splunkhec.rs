@@ -78,11 +78,13 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
-        let (mut block, splunk) = (self.client.http.clone(), &self.splunk);
+        let mut block = self.client.http.clone();
+        let splunk = &self.splunk;
         block.tls.insecure_skip_verify |= self.client.insecure_skip_verify;
         if splunk.disable_compression {
             block.compression = Compression::None;
         }
+
         let path = if splunk.export_raw {
             "/services/collector/raw"
         } else {
@@ -102,6 +104,7 @@ impl ExporterArguments for Arguments {
                 url.query_pairs_mut().append_pair(key, value);
             }
         }
+
         let mut client = PostClient::new(&block, &[url], "application/json")?;
         client.authorize("splunk.token", "Splunk", Some(&splunk.token))?;
         for (header, value) in [
@@ -151,7 +154,7 @@ struct EventIndex {
 /// The number of an item, and one of its events.
 type ItemEvent = (u64, Bytes);
 
-fn items(events: &[ItemEvent]) -> Vec<u64> {
+fn item_indices(events: &[ItemEvent]) -> Vec<u64> {
     events.iter().map(|(item, _)| *item).collect()
 }
 
@@ -189,10 +192,9 @@ impl SplunkStore {
             invalid_event,
             ack_id,
         } = serde_json::from_slice(&response.body).unwrap_or_default();
-        let (message, is_rejected) = (
-            format!("HEC error {code}: {text}"),
-            response.status == StatusCode::BAD_REQUEST,
-        );
+        let message = format!("HEC error {code}: {text}");
+        let is_rejected = response.status == StatusCode::BAD_REQUEST;
+
         if is_rejected && code == INCORRECT_INDEX {
             let Some(index) = index else {
                 self.separates_indexes.store(true, Ordering::Relaxed);
@@ -200,7 +202,7 @@ impl SplunkStore {
             };
             let message = format!("{message} {index:?}");
             if index == self.arguments.splunk.index {
-                outcomes.fail(items(events), DeliveryVerdict::Pause { message });
+                outcomes.fail(item_indices(events), DeliveryVerdict::Pause { message });
                 return Ok(events.len());
             }
             for (item, _) in events {
@@ -208,6 +210,7 @@ impl SplunkStore {
             }
             return Ok(events.len());
         }
+
         let accepted = match invalid_event.filter(|_| is_rejected) {
             _ if is_rejected && CONFIGURATION_ERRORS.contains(&code) => {
                 return Err(DeliveryVerdict::Pause { message });
@@ -222,11 +225,12 @@ impl SplunkStore {
             }
             None => check_request_status(&response).map(|()| events.len())?,
         };
+
         if let Some(ack_id) = ack_id
             && accepted > 0
             && !self.arguments.splunk.ack_timeout.is_zero()
         {
-            channel.track(ack_id, items(&events[..accepted]), outcomes);
+            channel.track(ack_id, item_indices(&events[..accepted]), outcomes);
         }
         Ok(events.len().min(accepted + 1))
     }
@@ -247,7 +251,7 @@ impl RecordStore for SplunkStore {
         item: OtlpItem<'_>,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
-        event::encode(&self.arguments, context, item, &mut |event| {
+        event::encode_item(&self.arguments, context, item, &mut |event| {
             if event.len() > size_limit(self.arguments.splunk.max_event_size) {
                 return Err(EncodeError::TooLarge("max_event_size"));
             }
@@ -270,7 +274,8 @@ impl RecordStore for SplunkStore {
         chunk: RecordChunk<'_>,
         outcomes: &mut AttemptOutcomes,
     ) -> Result<usize, DeliveryVerdict> {
-        let (mut body, mut groups) = (chunk.body, IndexMap::<_, Vec<ItemEvent>>::new());
+        let mut body = chunk.body;
+        let mut groups = IndexMap::<_, Vec<ItemEvent>>::new();
         for record in chunk.records {
             let event = body.split_to(record.bytes.len());
             groups
@@ -278,8 +283,10 @@ impl RecordStore for SplunkStore {
                 .or_default()
                 .push((record.item, event));
         }
+
         let mut channel = self.channels.acquire(&self.client)?;
-        let (mut failure, mut has_progress) = (None, false);
+        let mut failure = None;
+        let mut has_progress = false;
         for (index, events) in &groups {
             let mut rest = events.as_slice();
             while !rest.is_empty() && failure.is_none() {
@@ -298,9 +305,10 @@ impl RecordStore for SplunkStore {
                 }
             }
             if let Some(verdict) = &failure {
-                outcomes.fail(items(rest), verdict.clone());
+                outcomes.fail(item_indices(rest), verdict.clone());
             }
         }
+
         self.channels
             .confirm(channel, &self.client, chunk.request, outcomes)
             .await;

@@ -228,7 +228,7 @@ impl RecordStore for SyslogStore {
             enable_octet_counting,
             ..
         } = self.arguments;
-        let message = message::format(protocol, record, context);
+        let message = message::format_message(protocol, record, context);
         let frame = match network {
             _ if enable_octet_counting => format!("{} {message}\n", message.len() + 1),
             // A line break would start a new message, with a header that the client controls.

@@ -48,9 +48,9 @@ async fn check_table<A: ExporterArguments>(arguments: &str, table: &str) {
     for (expected, status, body) in parse_rows(table).chain(parse_rows(COMMON)) {
         let address = mock_server(vec![(status, body.to_owned())]).await;
         let text = format!("{arguments}\nclient {{ endpoint = \"http://{address}\" }}");
-        let verdict = backend::<A>(&text)
+        let verdict = build_backend::<A>(&text)
             .unwrap()
-            .send(request(Signal::Traces, "shop", json!([span])))
+            .send(export_request(Signal::Traces, "shop", json!([span])))
             .await;
 
         assert_eq!(
@@ -88,9 +88,12 @@ async fn elasticsearch_documents() {
         let result = json!({ "status": status, "error": { "type": kind, "reason": reason } });
         let responses = [(200, json!({ "items": [{ "create": result }] }))];
 
-        let routed = send::<elasticsearch::Arguments>("", &responses, logs("a", 1, &[])).await;
+        let routed =
+            send_to_mock::<elasticsearch::Arguments>("", &responses, logs_request("a", 1, &[]))
+                .await;
         assert_eq!(name_outcome(&routed), expected, "{error}");
-        let fixed = send::<opensearch::Arguments>("", &responses, logs("a", 1, &[])).await;
+        let fixed =
+            send_to_mock::<opensearch::Arguments>("", &responses, logs_request("a", 1, &[])).await;
         assert_eq!(
             name_outcome(&fixed),
             expected.replace("defer", "pause"),

@@ -13,13 +13,13 @@ fn start_write_ids() -> WriteIds {
 #[test]
 fn only_a_retry_has_the_id_of_an_earlier_write() {
     let ids = start_write_ids();
-    let request = span();
+    let request = span_request();
     let failed = ids.claim(&request, b"a").id;
     assert_eq!(start_write_ids().claim(&request, b"a").id, failed);
     assert_ne!(ids.claim(&request, b"b").id, failed);
     let other_tenant = ExportRequest {
         tenant: Tenant::new("other").unwrap(),
-        ..span()
+        ..span_request()
     };
     assert_ne!(ids.claim(&other_tenant, b"a").id, failed);
 
@@ -32,7 +32,7 @@ fn only_a_retry_has_the_id_of_an_earlier_write() {
 
 #[test]
 fn object_names_have_the_time_of_acceptance() {
-    let id = start_write_ids().claim(&span(), b"a").id;
+    let id = start_write_ids().claim(&span_request(), b"a").id;
     for (name, time) in [
         (object_id::format_number(id), Some(2000)),
         (id.to_string(), Some(2000)),
@@ -53,7 +53,7 @@ async fn influxdb_finds_rejected_points_with_three_writes() {
     ];
     let points: Vec<_> = pair.iter().cycle().take(200).collect();
     let metrics = json!([{ "name": "a b", "gauge": { "dataPoints": points } }]);
-    let request = request(Signal::Metrics, "shop", metrics);
+    let request = export_request(Signal::Metrics, "shop", metrics);
     let (valid, rejected): (Vec<u64>, Vec<u64>) = (0..200).partition(|item| item % 2 == 0);
 
     for cause in [
@@ -66,8 +66,9 @@ async fn influxdb_finds_rejected_points_with_three_writes() {
         );
         for (status, remaining) in [(200, Vec::new()), (500, valid.clone())] {
             let responses = [error.clone(), error.clone(), (status, Json::Null)];
-            let verdict = send::<influxdb::Arguments>("", &responses, request.clone()).await;
-            assert_eq!(itemized(verdict), (rejected.clone(), remaining));
+            let verdict =
+                send_to_mock::<influxdb::Arguments>("", &responses, request.clone()).await;
+            assert_eq!(item_outcomes(verdict), (rejected.clone(), remaining));
         }
     }
 }
@@ -83,7 +84,8 @@ async fn clickhouse_splits_an_insert_that_spans_too_many_days() {
         (200, Json::Null),
         (503, Json::Null),
     ];
-    let verdict = send::<clickhouse::Arguments>("", &responses, logs("a", 4, &[])).await;
+    let verdict =
+        send_to_mock::<clickhouse::Arguments>("", &responses, logs_request("a", 4, &[])).await;
 
-    assert_eq!(itemized(verdict), (vec![], vec![2, 3]));
+    assert_eq!(item_outcomes(verdict), (vec![], vec![2, 3]));
 }

@@ -101,7 +101,7 @@ impl ClientBlock {
         let texts = [
             self.username.as_deref(),
             self.username_file.as_deref(),
-            expose(self.password.as_ref()),
+            expose_optional(self.password.as_ref()),
             self.password_file.as_deref(),
         ];
         texts.into_iter().flatten().all(str::is_empty)
@@ -142,6 +142,7 @@ impl Arguments {
             htpasswd,
             ..
         } = self;
+
         if self.delegates.is_some() && self.users_are_tenants == Some(false) {
             let reason = "has no effect with users_are_tenants = false; remove one of them";
             return Err(ArgumentError::new("delegates", reason));
@@ -153,15 +154,17 @@ impl Arguments {
                 format!("has the invalid pattern {pattern:?}: * is only allowed at the end");
             return Err(ArgumentError::new("delegates", reason));
         }
+
         // An unset environment variable evaluates to an empty string.
         let has_username = username.as_ref().is_some_and(|name| !name.is_empty());
-        let has_password = expose(password.as_ref()).is_some_and(|text| !text.is_empty());
+        let has_password = expose_optional(password.as_ref()).is_some_and(|text| !text.is_empty());
         if has_username && !has_password {
             return Err(ArgumentError::new("username", "needs a password"));
         }
         if htpasswd.is_some() {
             return Ok(());
         }
+
         match client_auth {
             None if !has_username => {
                 let reason = match username {
@@ -249,7 +252,8 @@ impl graph::Component for Component {
 
 impl Component {
     async fn watch(&self, path: &str) {
-        let (mut previous, mut applied) = (None, None);
+        let mut previous = None;
+        let mut applied = None;
         loop {
             sleep(HTPASSWD_INTERVAL).await;
             let path = path.to_owned();
@@ -314,7 +318,7 @@ impl Arguments {
         let inline = self
             .htpasswd
             .as_ref()
-            .and_then(|htpasswd| expose(htpasswd.inline.as_ref()));
+            .and_then(|htpasswd| expose_optional(htpasswd.inline.as_ref()));
         // Unset environment variables must not create a user with an empty name and password.
         let username = self.username.as_deref().filter(|name| !name.is_empty());
 
@@ -322,7 +326,7 @@ impl Arguments {
         list.add_lines(&format!("file {path}"), file);
         list.add_lines("inline", inline.unwrap_or_default());
         list.entries
-            .extend(username.map(|name| (name, expose(self.password.as_ref()))));
+            .extend(username.map(|name| (name, expose_optional(self.password.as_ref()))));
         list
     }
 }
@@ -345,12 +349,12 @@ impl BasicCredentials {
                 ReloadableValue::new(block.username_file.as_ref(), block.username.as_deref()),
                 ReloadableValue::new(
                     block.password_file.as_ref(),
-                    expose(block.password.as_ref()),
+                    expose_optional(block.password.as_ref()),
                 ),
             ),
             None => (
                 ReloadableValue::new(None, arguments.username.as_deref()),
-                ReloadableValue::new(None, expose(arguments.password.as_ref())),
+                ReloadableValue::new(None, expose_optional(arguments.password.as_ref())),
             ),
         };
         match (username, password) {
@@ -362,7 +366,7 @@ impl BasicCredentials {
     }
 }
 
-fn expose(secret: Option<&Secret>) -> Option<&str> {
+fn expose_optional(secret: Option<&Secret>) -> Option<&str> {
     secret.map(Secret::expose)
 }
 
@@ -439,7 +443,7 @@ mod tests {
 
     use super::*;
 
-    fn arguments(username: Option<&str>, inline: Option<&str>) -> Arguments {
+    fn basic_arguments(username: Option<&str>, inline: Option<&str>) -> Arguments {
         Arguments {
             delegates: None,
             users_are_tenants: Some(true),
@@ -454,12 +458,12 @@ mod tests {
         }
     }
 
-    fn build(arguments: Arguments) -> Result<Component, ComponentError> {
+    fn build_component(arguments: Arguments) -> Result<Component, ComponentError> {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
 
-    async fn accepts(component: &Component, pair: &str) -> bool {
+    async fn accepts_login(component: &Component, pair: &str) -> bool {
         let value = format!("Basic {}", BASE64_STANDARD.encode(pair));
         let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
         component.users.authenticate(&headers).await.is_ok()
@@ -467,8 +471,11 @@ mod tests {
 
     #[tokio::test]
     async fn server_accepts_what_the_client_sends() {
-        let handler = build(arguments(Some("bob"), None)).unwrap().handler;
-        let (client, server) = (handler.client().unwrap(), handler.server().unwrap());
+        let handler = build_component(basic_arguments(Some("bob"), None))
+            .unwrap()
+            .handler;
+        let client = handler.client().unwrap();
+        let server = handler.server().unwrap();
         let mut headers = HeaderMap::new();
         client
             .apply(&RequestMetadata::default(), &mut headers)
@@ -485,7 +492,8 @@ mod tests {
         let path = directory.path().join("htpasswd");
         std::fs::write(&path, "old:1").unwrap();
         let text = format!("htpasswd {{\nfile = {path:?}\n}}");
-        let component = Arc::new(build(support::testing::decode(&text).unwrap()).unwrap());
+        let component =
+            Arc::new(build_component(support::testing::decode(&text).unwrap()).unwrap());
         tokio::spawn(graph::Component::run(
             component.clone(),
             CancellationToken::new(),
@@ -499,8 +507,8 @@ mod tests {
             std::fs::write(&path, content).unwrap();
             sleep(HTPASSWD_INTERVAL * 3).await;
             let accepted = [
-                accepts(&component, "old:1").await,
-                accepts(&component, "new:2").await,
+                accepts_login(&component, "old:1").await,
+                accepts_login(&component, "new:2").await,
             ];
             assert_eq!(accepted, expected, "{content}");
         }
@@ -535,30 +543,34 @@ mod tests {
 
     #[test]
     fn htpasswd_without_users_is_rejected() {
-        let empty = |text| build(arguments(None, Some(text))).unwrap_err().to_string();
+        let empty = |text| {
+            build_component(basic_arguments(None, Some(text)))
+                .unwrap_err()
+                .to_string()
+        };
         assert!(empty("").contains("set file, or inline"));
         assert!(empty("\n# bob:sesame\n").contains("has no users"));
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("htpasswd");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("htpasswd");
         std::fs::write(&path, "\n").unwrap();
-        let mut arguments = arguments(None, Some(""));
+        let mut arguments = basic_arguments(None, Some(""));
         let file = Some(path.display().to_string());
         arguments.htpasswd = Some(HtpasswdBlock { file, inline: None });
-        let refusal = build(arguments.clone()).unwrap_err().to_string();
+        let refusal = build_component(arguments.clone()).unwrap_err().to_string();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
         // The deprecated `username` and `password` count as a user.
         arguments.username = Some("bob".to_owned());
         arguments.password = Some(Secret::new("sesame"));
-        assert!(build(arguments).unwrap().handler.server().is_ok());
+        assert!(build_component(arguments).unwrap().handler.server().is_ok());
     }
 
     #[test]
     fn incomplete_credentials_are_rejected() {
-        assert_eq!(arguments(Some("bob"), None).check(), Ok(()));
-        assert!(arguments(None, None).check().is_err());
+        assert_eq!(basic_arguments(Some("bob"), None).check(), Ok(()));
+        assert!(basic_arguments(None, None).check().is_err());
         let lonely = Arguments {
             password: None,
-            ..arguments(Some("bob"), None)
+            ..basic_arguments(Some("bob"), None)
         };
         assert_eq!(lonely.check().unwrap_err().argument, "username");
         let half = ClientBlock {
@@ -569,15 +581,15 @@ mod tests {
         };
         let half = Arguments {
             client_auth: Some(half),
-            ..arguments(None, None)
+            ..basic_arguments(None, None)
         };
         assert!(BasicCredentials::new(&half).is_err());
     }
 
     #[test]
     fn credential_files_are_read_on_demand() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("password");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
         let text = ReloadableValue::new(Some(&path.display().to_string()), Some("given")).unwrap();
         assert!(text.get().unwrap_err().to_string().contains("cannot read"));
         std::fs::write(&path, "first\n").unwrap();

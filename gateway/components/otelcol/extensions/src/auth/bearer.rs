@@ -125,8 +125,9 @@ impl ServerAuth for BearerToken {
         &'a self,
         headers: &'a HeaderMap,
     ) -> BoxFuture<'a, Result<Identity, Refusal>> {
-        let sent = super::credentials(headers, &self.header, &self.scheme);
-        let known = |sent: &str| super::equal(sent.as_bytes(), self.token.expose().as_bytes());
+        let sent = super::header_credentials(headers, &self.header, &self.scheme);
+        let known =
+            |sent: &str| super::secrets_equal(sent.as_bytes(), self.token.expose().as_bytes());
         let identity = sent.is_some_and(known).then(Identity::new);
         Box::pin(async { identity.ok_or_else(super::invalid_credentials) })
     }
@@ -144,7 +145,7 @@ impl ServerAuth for BearerToken {
 mod tests {
     use super::*;
 
-    fn token(token: &str, header: &str, scheme: &str) -> Result<BearerToken, String> {
+    fn bearer_token(token: &str, header: &str, scheme: &str) -> Result<BearerToken, String> {
         BearerToken::new(&Arguments {
             token: Secret::new(token),
             header: header.to_owned(),
@@ -160,7 +161,7 @@ mod tests {
             ("X-Key", "", "sesame"),
             ("X-Key", "Custom", "Custom sesame"),
         ] {
-            let ours = token("sesame\n", header, scheme).unwrap();
+            let ours = bearer_token("sesame\n", header, scheme).unwrap();
             let mut headers = HeaderMap::new();
             ours.apply(&RequestMetadata::default(), &mut headers)
                 .unwrap();
@@ -172,7 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_tokens_are_refused() {
-        let ours = token("sesame", "Authorization", "Bearer").unwrap();
+        let ours = bearer_token("sesame", "Authorization", "Bearer").unwrap();
         assert!(ours.authenticate(&HeaderMap::new()).await.is_err());
         for value in [
             "",
@@ -205,7 +206,7 @@ mod tests {
             ("a\nb", "Authorization"),
             ("a", "a b"),
         ] {
-            let refusal = token(secret, header, "Bearer").err().unwrap();
+            let refusal = bearer_token(secret, header, "Bearer").err().unwrap();
             assert!(!refusal.contains("a\nb"), "{refusal}");
         }
     }

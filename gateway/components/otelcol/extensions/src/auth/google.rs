@@ -120,8 +120,8 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let bank = TokenSource::new(|name| std::env::var(name).ok())?;
-        let holder = Arc::new(TokenCache::new(arguments, bank));
+        let token_source = TokenSource::new(|name| std::env::var(name).ok())?;
+        let holder = Arc::new(TokenCache::new(arguments, token_source));
         let handler = AuthHandler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
@@ -151,16 +151,16 @@ impl graph::Component for Component {
 #[derive(Debug)]
 struct TokenCache {
     arguments: Arguments,
-    bank: TokenSource,
+    token_source: TokenSource,
     held: CachedToken,
     projects: Mutex<HeaderMap>,
 }
 
 impl TokenCache {
-    fn new(arguments: Arguments, bank: TokenSource) -> Self {
+    fn new(arguments: Arguments, token_source: TokenSource) -> Self {
         Self {
             arguments,
-            bank,
+            token_source,
             held: CachedToken::default(),
             projects: Mutex::default(),
         }
@@ -179,16 +179,16 @@ impl TokenCache {
     }
 
     async fn fetch_token(&self) -> Result<(HeaderValue, SystemTime), ComponentError> {
-        let credentials = self.bank.find().await?;
+        let credentials = self.token_source.find().await?;
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-        let project = match given(&self.arguments.project).or_else(|| self.bank.project()) {
+        let project = match given(&self.arguments.project).or_else(|| self.token_source.project()) {
             Some(project) => project,
-            None => self.bank.project_of(&credentials).await?,
+            None => self.token_source.project_of(&credentials).await?,
         };
         let quota_project =
             given(&self.arguments.quota_project).or_else(|| credentials.quota_project());
         let token = self
-            .bank
+            .token_source
             .token(&credentials, &self.arguments.wanted())
             .await?;
         let value = |text: &str| {

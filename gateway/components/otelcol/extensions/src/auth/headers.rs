@@ -270,8 +270,9 @@ impl ClientAuth for HeaderSetter {
 mod tests {
     use super::*;
 
-    fn header(key: &str, action: HeaderAction) -> HeaderBlock {
-        let (key, from_context) = (key.to_owned(), None);
+    fn header_block(key: &str, action: HeaderAction) -> HeaderBlock {
+        let key = key.to_owned();
+        let from_context = None;
         HeaderBlock {
             key,
             action,
@@ -281,7 +282,7 @@ mod tests {
         }
     }
 
-    fn setter(headers: impl IntoIterator<Item = HeaderBlock>) -> HeaderSetter {
+    fn header_setter(headers: impl IntoIterator<Item = HeaderBlock>) -> HeaderSetter {
         let headers = headers.into_iter().collect();
         HeaderSetter::new(&Arguments {
             headers,
@@ -299,9 +300,9 @@ mod tests {
             (HeaderAction::Delete, None, None),
         ] {
             let value = Some(OptionalSecret::plain("new"));
-            let setter = setter([HeaderBlock {
+            let setter = header_setter([HeaderBlock {
                 value,
-                ..header("X-Key", action)
+                ..header_block("X-Key", action)
             }]);
             let set = |mut headers: HeaderMap| {
                 setter
@@ -322,18 +323,19 @@ mod tests {
     fn values_come_from_the_clients_request() {
         let from_context = Some("Tenant-ID".to_owned());
         let from_attribute = Some("username".to_owned());
-        let setter = setter([
+        let setter = header_setter([
             HeaderBlock {
                 from_context,
-                ..header("X-Scope-OrgID", HeaderAction::Upsert)
+                ..header_block("X-Scope-OrgID", HeaderAction::Upsert)
             },
             HeaderBlock {
                 from_attribute,
-                ..header("X-User", HeaderAction::Upsert)
+                ..header_block("X-User", HeaderAction::Upsert)
             },
         ]);
         assert_eq!(setter.context_keys(), ["tenant-id", ":auth.username"]);
         assert!(!setter.is_secret());
+
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata =
             RequestMetadata::new([pair("tenant-id", "a"), pair(":auth.username", "bob")]);
@@ -346,6 +348,7 @@ mod tests {
                 &HeaderValue::from_static("bob"),
             )
         );
+
         setter
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap();
@@ -356,7 +359,7 @@ mod tests {
     fn a_header_has_one_source() {
         let text = |text: &str| Some(text.to_owned());
         let value = Some(OptionalSecret::secret("v"));
-        let good = header("X-Key", HeaderAction::Upsert);
+        let good = header_block("X-Key", HeaderAction::Upsert);
         assert_eq!(
             HeaderBlock {
                 value: value.clone(),
@@ -365,6 +368,7 @@ mod tests {
             .check(),
             Ok(())
         );
+
         for (bad, field) in [
             (good.clone(), "key"),
             (

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use syntax::Secret;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use super::equal;
+use super::secrets_equal;
 
 /// The base64 alphabet of `crypt`.
 const CRYPT_ALPHABET: &[u8; 64] =
@@ -28,7 +28,7 @@ const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 1
 const DIGEST_LENGTH_MIN: usize = 13;
 
 /// The number of wrong passwords that are cached for each user.
-const WRONG_MAX: usize = 64;
+const REJECTED_MAX: usize = 64;
 
 /// Limits hashing to half of the CPUs, so that wrong passwords cannot starve requests that are
 /// already authenticated.
@@ -51,8 +51,8 @@ pub(super) struct StoredPassword {
 /// SHA-256 digests of the passwords that were checked.
 #[derive(Debug, Default)]
 struct VerificationCache {
-    right: Option<[u8; 32]>,
-    wrong: VecDeque<[u8; 32]>,
+    accepted: Option<[u8; 32]>,
+    rejected: VecDeque<[u8; 32]>,
 }
 
 impl StoredPassword {
@@ -73,47 +73,51 @@ impl StoredPassword {
     pub(super) async fn verify(self: Arc<Self>, sent: &str) -> bool {
         let written = self.written.expose();
         let Some(check) = hash_of(written) else {
-            return equal(written.as_bytes(), sent.as_bytes());
+            return secrets_equal(written.as_bytes(), sent.as_bytes());
         };
         let digest: [u8; 32] = Sha256::new()
             .chain_update(written)
             .chain_update(sent)
             .finalize()
             .into();
-        if let Some(is_right) = self.cached(&digest) {
-            return is_right;
+        if let Some(is_valid) = self.cached(&digest) {
+            return is_valid;
         }
         let turn = self.turn.clone().lock_owned().await;
-        if let Some(is_right) = self.cached(&digest) {
-            return is_right;
+        if let Some(is_valid) = self.cached(&digest) {
+            return is_valid;
         }
-        let (permit, sent) = (HASHING.acquire().await, Secret::new(sent));
+        let permit = HASHING.acquire().await;
+        let sent = Secret::new(sent);
         let checked = spawn_blocking(move || {
             // The check continues if the client disconnects, so the limits must be held until it
             // ends.
             let _limits = (turn, permit);
-            let is_right = check(self.written.expose(), sent.expose().as_bytes());
-            self.cache(digest, is_right);
-            is_right
+            let is_valid = check(self.written.expose(), sent.expose().as_bytes());
+            self.cache(digest, is_valid);
+            is_valid
         });
         checked.await.unwrap_or(false)
     }
 
     fn cached(&self, digest: &[u8; 32]) -> Option<bool> {
         let outcomes = self.outcomes();
-        if outcomes.right.is_some_and(|right| equal(&right, digest)) {
+        if outcomes
+            .accepted
+            .is_some_and(|right| secrets_equal(&right, digest))
+        {
             return Some(true);
         }
-        outcomes.wrong.contains(digest).then_some(false)
+        outcomes.rejected.contains(digest).then_some(false)
     }
 
-    fn cache(&self, digest: [u8; 32], is_right: bool) {
+    fn cache(&self, digest: [u8; 32], is_valid: bool) {
         let mut outcomes = self.outcomes();
-        if is_right {
-            outcomes.right = Some(digest);
+        if is_valid {
+            outcomes.accepted = Some(digest);
         } else {
-            outcomes.wrong.truncate(WRONG_MAX - 1);
-            outcomes.wrong.push_front(digest);
+            outcomes.rejected.truncate(REJECTED_MAX - 1);
+            outcomes.rejected.push_front(digest);
         }
     }
 
@@ -182,7 +186,7 @@ fn is_sha(prefix: &str, written: &str, sent: &[u8]) -> bool {
         return false;
     };
     let sum = Sha1::new().chain_update(sent).chain_update(salt).finalize();
-    equal(hash, &sum)
+    secrets_equal(hash, &sum)
 }
 
 /// MD5 crypt and Apache's variant, which differ only in their prefix.
@@ -192,7 +196,7 @@ fn is_md5(mark: &str, written: &str, sent: &[u8]) -> bool {
         return false;
     };
     let salt = &salt.as_bytes()[..salt.len().min(8)];
-    equal(hash.as_bytes(), &md5_crypt(mark.as_bytes(), salt, sent))
+    secrets_equal(hash.as_bytes(), &md5_crypt(mark.as_bytes(), salt, sent))
 }
 
 fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
@@ -203,6 +207,7 @@ fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
     for part in password.chunks(sum.len()) {
         first.update(&sum[..part.len()]);
     }
+
     let mut bits = password.len();
     while bits > 0 {
         let byte = match bits & 1 {
@@ -213,6 +218,7 @@ fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
         bits >>= 1;
     }
     sum = first.finalize();
+
     for round in 0..1000 {
         let mut next = Md5::new();
         let is_odd = round % 2 == 1;
@@ -226,13 +232,14 @@ fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
         next.update(if is_odd { &sum[..] } else { password });
         sum = next.finalize();
     }
+
     let mut written = Vec::with_capacity(22);
     let mut write = |value: u32, letters: u32| {
         let parts = (0..letters).map(|part| (value >> (6 * part)) & 63);
         written.extend(parts.map(|part| CRYPT_ALPHABET[part as usize]));
     };
-    for places in MD5_ORDER {
-        let [high, middle, low] = places.map(|place| u32::from(sum[place]));
+    for indices in MD5_ORDER {
+        let [high, middle, low] = indices.map(|index| u32::from(sum[index]));
         write(high << 16 | middle << 8 | low, 4);
     }
     write(u32::from(sum[11]), 2);
@@ -259,8 +266,8 @@ mod tests {
         ] {
             let password = StoredPassword::new(written);
             for sent in ["secre", "secret", "secret", "", "secre"] {
-                let is_right = password.clone().verify(sent).await;
-                assert_eq!(is_right, sent == "secret", "{written} {sent}");
+                let is_valid = password.clone().verify(sent).await;
+                assert_eq!(is_valid, sent == "secret", "{written} {sent}");
             }
         }
     }
@@ -282,12 +289,12 @@ mod tests {
         let password = StoredPassword::new("{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
         let verify = |sent| password.clone().verify(sent);
         join_all(["outdated"; 10].map(verify)).await;
-        assert_eq!(password.outcomes().wrong.len(), 1, "checked only once");
+        assert_eq!(password.outcomes().rejected.len(), 1, "checked only once");
         assert!(verify("secret").await);
-        for guess in 0..=WRONG_MAX {
+        for guess in 0..=REJECTED_MAX {
             assert!(!password.clone().verify(&guess.to_string()).await);
         }
-        assert_eq!(password.outcomes().wrong.len(), WRONG_MAX);
+        assert_eq!(password.outcomes().rejected.len(), REJECTED_MAX);
         // Cached outcomes do not wait for a check in progress.
         let _busy = password.turn.lock().await;
         assert_eq!(verify("secret").now_or_never(), Some(true));

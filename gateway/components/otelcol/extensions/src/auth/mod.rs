@@ -22,7 +22,11 @@ fn invalid_credentials() -> Refusal {
 }
 
 /// Returns the credentials after `scheme` in a header. The scheme is case-insensitive.
-fn credentials<'a>(headers: &'a HeaderMap, name: &HeaderName, scheme: &str) -> Option<&'a str> {
+fn header_credentials<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+    scheme: &str,
+) -> Option<&'a str> {
     let value = headers.get(name)?.to_str().ok()?;
     if scheme.is_empty() {
         return Some(value);
@@ -52,6 +56,6 @@ impl CachedToken {
 }
 
 /// Compares secrets in a time that depends only on their lengths.
-fn equal(one: &[u8], other: &[u8]) -> bool {
+fn secrets_equal(one: &[u8], other: &[u8]) -> bool {
     subtle::ConstantTimeEq::ct_eq(one, other).into()
 }

@@ -156,12 +156,14 @@ impl Arguments {
                 .trim()
                 .to_owned(),
         };
+
         let params = self.endpoint_params.iter();
         let params = params.map(|(name, all)| (name.clone(), all.concat()));
         let secret = match self.client_secret_file.as_str() {
             "" => self.client_secret.clone(),
             _ => None,
         };
+
         let oauth2 = OAuth2 {
             client_id,
             client_secret: secret,
@@ -212,9 +214,12 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let holder = Arc::new(TokenCache::new(&arguments)?);
-        let handler = AuthHandler::auth(ctx.id(), Some(holder.clone()), None);
-        Ok(Self { holder, handler })
+        let cache = Arc::new(TokenCache::new(&arguments)?);
+        let handler = AuthHandler::auth(ctx.id(), Some(cache.clone()), None);
+        Ok(Self {
+            holder: cache,
+            handler,
+        })
     }
 
     fn exports(&self) -> HandlerExports {
@@ -293,12 +298,12 @@ mod tests {
     async fn requests_carry_the_issued_token() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let answer = |form: String| async move {
+        let issue_token = |form: String| async move {
             assert!(form.contains("audience=x"), "{form}");
             r#"{"access_token":"sesame","token_type":"bearer","expires_in":3600}"#
         };
         let server = tokio::spawn(async move {
-            let router = Router::new().route("/token", post(answer));
+            let router = Router::new().route("/token", post(issue_token));
             axum::serve(listener, router).await.unwrap();
         });
         let arguments: Arguments = decode(&format!(
@@ -306,12 +311,12 @@ mod tests {
              endpoint_params = {{ audience = [\"x\"] }}"
         ))
         .unwrap();
-        let holder = TokenCache::new(&arguments).unwrap();
+        let cache = TokenCache::new(&arguments).unwrap();
         let mut headers = HeaderMap::new();
-        let error = holder.apply(&RequestMetadata::default(), &mut headers);
+        let error = cache.apply(&RequestMetadata::default(), &mut headers);
         assert!(matches!(error, Err(ClientAuthError::TokenPending)));
-        holder.renew().await;
-        holder
+        cache.renew().await;
+        cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap();
         assert_eq!(headers[header::AUTHORIZATION], "Bearer sesame");

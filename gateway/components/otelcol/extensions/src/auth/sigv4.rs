@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     /// Signs a request with credentials from the environment, and returns its region and service.
-    async fn signed(
+    async fn signed_scope(
         arguments: &str,
         url: &str,
         region: Option<&str>,
@@ -245,15 +245,15 @@ mod tests {
             ("service = \"b\"", "https://collector.example/", "env b"),
         ] {
             assert_eq!(
-                signed(arguments, url, Some("env")).await.unwrap(),
+                signed_scope(arguments, url, Some("env")).await.unwrap(),
                 expected,
                 "{url}"
             );
         }
         let elsewhere = "https://collector.example/";
-        let error = signed("", elsewhere, Some("env")).await.unwrap_err();
+        let error = signed_scope("", elsewhere, Some("env")).await.unwrap_err();
         assert!(error.to_string().contains("set service"), "{error}");
-        let error = signed("service = \"b\"", elsewhere, None)
+        let error = signed_scope("service = \"b\"", elsewhere, None)
             .await
             .unwrap_err();
         assert!(error.to_string().contains("set region"), "{error}");

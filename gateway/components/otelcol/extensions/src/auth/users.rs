@@ -120,7 +120,7 @@ impl UserRegistry {
     }
 
     async fn login(&self, headers: &HeaderMap) -> Option<Identity> {
-        let encoded = super::credentials(headers, &AUTHORIZATION, "Basic")?;
+        let encoded = super::header_credentials(headers, &AUTHORIZATION, "Basic")?;
         let pair = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
         let (name, sent) = pair.split_once(':')?;
         let is_right = self.password(name)?.verify(sent).await;
@@ -187,10 +187,13 @@ mod tests {
 
     #[test]
     fn byte_order_mark_is_not_part_of_the_first_user() {
-        assert_eq!(parse("\u{feff}a:b\r\n\r\n").entries, [("a", Some("b"))]);
+        assert_eq!(
+            parse_users("\u{feff}a:b\r\n\r\n").entries,
+            [("a", Some("b"))]
+        );
     }
 
-    fn parse(text: &str) -> UserList<'_> {
+    fn parse_users(text: &str) -> UserList<'_> {
         let mut list = UserList::default();
         list.add_lines("inline", text);
         list
@@ -210,28 +213,35 @@ mod tests {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
 
             assert_eq!(
-                users(&line, None).authenticate(&headers).await.is_ok(),
+                user_registry(&line, None)
+                    .authenticate(&headers)
+                    .await
+                    .is_ok(),
                 is_plain,
                 "{written}"
             );
-            assert_eq!(parse(&line).problems.is_empty(), is_plain, "{written}");
+            assert_eq!(
+                parse_users(&line).problems.is_empty(),
+                is_plain,
+                "{written}"
+            );
         }
     }
 
-    fn users(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
+    fn user_registry(lines: &str, delegates: Option<&[&str]>) -> UserRegistry {
         let rules = TenantRules {
             binding: UserBinding::Tenant,
             delegates: delegates.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
         let users = UserRegistry::new("test".into(), rules);
-        users.replace(&parse(lines).entries);
+        users.replace(&parse_users(lines).entries);
         users
     }
 
     #[tokio::test]
     async fn only_valid_credentials_are_accepted() {
         let hashed = "sha:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
-        let users = users(&format!("bob:a:b\n# no one\n\n eve:x \n{hashed}"), None);
+        let users = user_registry(&format!("bob:a:b\n# no one\n\n eve:x \n{hashed}"), None);
         let basic = |pair: &str| format!("Basic {}", BASE64_STANDARD.encode(pair));
         for (value, is_valid) in [
             (basic("bob:a:b"), true),
@@ -260,7 +270,7 @@ mod tests {
     #[test]
     fn malformed_line_is_reported_by_number() {
         assert_eq!(
-            parse("a:b\n\nsesame").problems,
+            parse_users("a:b\n\nsesame").problems,
             ["htpasswd inline: line 3 is not name:password"]
         );
     }
@@ -277,7 +287,7 @@ mod tests {
             (listed, "relay-2", "b", false),
         ] {
             let tenant = Tenant::new(tenant).unwrap();
-            let is_allowed = users("a:1\nb:2", delegates).may_delegate(user, &tenant);
+            let is_allowed = user_registry("a:1\nb:2", delegates).may_delegate(user, &tenant);
             assert_eq!(is_allowed, expected, "{delegates:?} {user} {tenant}");
         }
     }

@@ -113,11 +113,13 @@ impl graph::Component for Component {
 
 impl ReadHandler for Component {
     async fn respond(&self, head: &Parts) -> HttpResponse {
-        let (requested, path) = (head.uri.path(), self.arguments.path.as_str());
+        let requested = head.uri.path();
+        let path = self.arguments.path.as_str();
         let matches = requested == path || path.ends_with('/') && requested.starts_with(path);
         if !matches {
             return not_found(path);
         }
+
         let check = self.ctx.services().readiness().is_ready();
         if let Ok(is_ready) = tokio::time::timeout(CHECK_TIMEOUT, check).await {
             self.was_ready.store(is_ready, Ordering::Relaxed);
@@ -131,6 +133,7 @@ impl ReadHandler for Component {
         if let Some(ResponseBodies { healthy, unhealthy }) = &self.arguments.response_body {
             return plain(status, if is_ready { healthy } else { unhealthy }.clone());
         }
+
         let body = if is_ready {
             let uptime = Duration::try_from(clock::timestamp().duration_since(self.up_since));
             json!({

@@ -161,7 +161,7 @@ fn estimate_capacity(queues: &[&QueueBacklog], free_bytes: Option<u64>) -> f64 {
 }
 
 /// Groups the accounts of all receivers or exporters by their label value and signal.
-fn grouped<'a>(
+fn group_accounts<'a>(
     accounts: &'a [LedgerAccount],
     role: &str,
     names: &'a BTreeMap<String, String>,
@@ -217,11 +217,12 @@ impl Arguments {
         self.add_memory_limiter_items(own, &mut samples);
         self.add_batch_counts(own, &mut samples);
         self.add_filtered_items(accounts, &mut samples);
+
         for (role, names, counters) in [
             ("receiver", &self.receiver_names, RECEIVER_COUNTERS),
             ("exporter", &self.exporter_names, EXPORTER_COUNTERS),
         ] {
-            for ((component, signal), accounts) in grouped(accounts, role, names) {
+            for ((component, signal), accounts) in group_accounts(accounts, role, names) {
                 let items = match signal {
                     Signal::Logs => "log_records",
                     Signal::Metrics => "metric_points",
@@ -240,6 +241,7 @@ impl Arguments {
                         value: sum as f64,
                     });
                 }
+
                 if role == "exporter" {
                     let queues: Vec<_> = accounts
                         .iter()
@@ -274,10 +276,9 @@ impl Arguments {
         };
         let now = clock::milliseconds() as f64 / 1000.0;
         let uptime = read("process_start_time_seconds").map(|start| now - start);
-        let (cpu, memory) = (
-            read("process_cpu_seconds_total"),
-            read("process_resident_memory_bytes"),
-        );
+        let cpu = read("process_cpu_seconds_total");
+        let memory = read("process_resident_memory_bytes");
+
         for (base, unit, help, kind, value) in [
             ("process_cpu_seconds", "", "CPU time used.", Counter, cpu),
             (
@@ -359,7 +360,8 @@ impl Component {
         let Some(output) = &self.arguments.output else {
             return std::future::pending().await;
         };
-        let (intake, outputs) = (Intake::new(&self.ctx), output.outputs(&self.ctx));
+        let intake = Intake::new(&self.ctx);
+        let outputs = output.outputs(&self.ctx);
         let services = self.ctx.services();
         let instance = rustix::system::uname()
             .nodename()

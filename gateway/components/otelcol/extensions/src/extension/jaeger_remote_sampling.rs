@@ -213,11 +213,13 @@ impl Component {
         let Some(http) = &self.arguments.http else {
             return Ok(());
         };
-        let (server, handler) = (http.settings.server()?, Arc::new(http.handler()?));
+        let server = http.settings.server()?;
+        let handler = Arc::new(http.handler()?);
         let headers = http.settings.response_headers()?;
         let service = tower::service_fn(move |request: Request<Incoming>| {
             let headers = headers.clone();
-            let (provider, handler) = (provider.clone(), handler.clone());
+            let provider = provider.clone();
+            let handler = handler.clone();
             let (head, _) = request.into_parts();
             async move {
                 let mut response = handler.respond(&head, &provider).await;
@@ -295,11 +297,12 @@ async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> HttpRespon
         return plain(StatusCode::NOT_FOUND, text);
     }
     if head.method != Method::GET {
-        let mut answer = plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed\n");
+        let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed\n");
         let allowed = HeaderValue::from_static("GET");
-        answer.headers_mut().insert(ALLOW, allowed);
-        return answer;
+        response.headers_mut().insert(ALLOW, allowed);
+        return response;
     }
+
     let query = head.uri.query().unwrap_or_default();
     let mut pairs = url::form_urlencoded::parse(query.as_bytes());
     let service = pairs.find(|(name, value)| name == "service" && !value.is_empty());
@@ -307,12 +310,13 @@ async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> HttpRespon
         let text = "'service' parameter must be provided\n";
         return plain(StatusCode::BAD_REQUEST, text);
     };
+
     match provider.strategy(&service).await {
         Ok(strategy) => {
-            let mut answer = plain(StatusCode::OK, strategy.to_json().to_string());
+            let mut response = plain(StatusCode::OK, strategy.to_json().to_string());
             let json = HeaderValue::from_static("application/json");
-            answer.headers_mut().insert(CONTENT_TYPE, json);
-            answer
+            response.headers_mut().insert(CONTENT_TYPE, json);
+            response
         }
         Err(error) => {
             let text =
@@ -351,18 +355,19 @@ impl GrpcService {
             let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
             return Err(Status::unimplemented(message));
         }
-        let told = |refusal: Refusal| grpc::status(&refusal);
+        let to_status = |refusal: Refusal| grpc::status(&refusal);
         self.identification
             .identify_headers(&head.headers)
             .await
-            .map_err(told)?;
+            .map_err(to_status)?;
         let codec = encoding(&head.headers)?;
-        let (mut body, mut share) = (call.body(), RequestReservation::new(self.memory.clone()));
+        let mut body = call.body();
+        let mut share = RequestReservation::new(self.memory.clone());
         let (codec, body) = grpc::read_message(&mut body, codec, self.message_max, &mut share)
             .await
-            .map_err(told)?;
-        let message =
-            tonic_adapter::decompress(codec, body, self.message_max, &mut share).map_err(told)?;
+            .map_err(to_status)?;
+        let message = tonic_adapter::decompress(codec, body, self.message_max, &mut share)
+            .map_err(to_status)?;
         let handler = |request: StrategyRequest| async move {
             match self.provider.strategy(&request.service).await {
                 Ok(strategy) => Ok(tonic::Response::new(strategy)),

@@ -148,7 +148,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
         let queues = self.shared.backlog.queues.run(stop, work);
         let transfer = self.shared.transfer.as_ref();
-        let mut workers = pin!(SpanTransfer::run_beside(transfer, || 0, queues));
+        let mut workers = pin!(SpanTransfer::run_alongside(transfer, || 0, queues));
         loop {
             tokio::select! {
                 ended = &mut workers => return ended,
@@ -191,17 +191,20 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let log = shared.ctx.services().wal();
-        let flushed_sequence = log.tally(&format!("counted:{}", queue.name()));
+        let wal = shared.ctx.services().wal();
+        let flushed_sequence = wal.tally(&format!("counted:{}", queue.name()));
         let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
-        let (owed, room) = log.room();
-        let bytes_max = room.map_or(u64::MAX, |room| (owed + room) / UNACKED_WAL_DIVISOR);
+        let (pending, free) = wal.room();
+        let bytes_max = free.map_or(u64::MAX, |free| (pending + free) / UNACKED_WAL_DIVISOR);
         let bytes_max = bytes_max.min(UNACKED_BYTES_MAX);
+
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let counts = shared.state.counts().remove(&key.tenant);
         let counts =
             counts.unwrap_or_else(|| TenantAggregate::new(&shared.settings, &flushed_sequence));
-        let (is_immediate, interval) = (shared.interval.is_zero(), shared.interval);
+
+        let is_immediate = shared.interval.is_zero();
+        let interval = shared.interval;
         let interval = interval.max(Duration::from_millis(1));
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -216,6 +219,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             unacked: VecDeque::new(),
             unacked_bytes: 0,
         };
+
         worker.begin().await?;
         loop {
             tokio::select! {
@@ -237,6 +241,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 }
             }
         }
+
         while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
             worker.count(entry, &mut reader).await?;
         }
@@ -252,12 +257,13 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     /// starts a new one.
     async fn begin(&mut self) -> Result<(), ComponentError> {
         let settings = self.shared.settings.clone();
-        let (ctx, tenant) = (self.shared.ctx.clone(), self.key.tenant.clone());
+        let ctx = self.shared.ctx.clone();
+        let tenant = self.key.tenant.clone();
         let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
                 let new = A::new(settings.clone(), clock::nanoseconds());
                 let body = mem::replace(&mut counts.aggregate, new).flush(clock::nanoseconds());
-                counts.unsent.extend(requests(body));
+                counts.unsent.extend(split_requests(body));
                 counts.flushed = counts.counted;
                 counts.settings = settings;
             }
@@ -287,7 +293,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 None => break,
             }
         }
-        let (backlog, key) = (self.shared.backlog.clone(), self.key.clone());
+        let backlog = self.shared.backlog.clone();
+        let key = self.key.clone();
         let count = move |counts: &mut TenantAggregate<A>| {
             let mut entries = entries.iter();
             entries.try_for_each(|entry| counts.process_entry(&backlog, &key, entry))
@@ -300,11 +307,12 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     async fn forward(&mut self) -> Result<(), ComponentError> {
         let flush = |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
-                counts.unsent = requests(counts.aggregate.flush(clock::nanoseconds()));
+                counts.unsent = split_requests(counts.aggregate.flush(clock::nanoseconds()));
                 counts.flushed = counts.counted;
             }
         };
         self.work(usize::MAX, flush).await?;
+
         let Some(counts) = &mut self.counts else {
             return Ok(());
         };
@@ -315,7 +323,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             ..BatchContext::default()
         };
         let shared = &self.shared;
-        let (component, tenant) = (shared.ctx.id(), &context.tenant);
+        let component = shared.ctx.id();
+        let tenant = &context.tenant;
+
         while let Some(part) = counts.unsent.first() {
             let batch = Batch {
                 context: context.clone(),
@@ -347,6 +357,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             }
             counts.unsent.remove(0);
         }
+
         let is_counted = |(position, _): &mut (wal::Position, u64)| *position <= counts.flushed;
         while let Some((position, bytes)) = self.unacked.pop_front_if(is_counted) {
             self.unacked_bytes -= bytes;
@@ -426,12 +437,12 @@ impl<A: SpanAggregator> ReloadState<A> {
 }
 
 /// Returns the component's instance ID, which is stable for the life of the process.
-pub(super) fn instance<A: SpanAggregator>(ctx: &ComponentContext) -> String {
+pub(super) fn instance_id<A: SpanAggregator>(ctx: &ComponentContext) -> String {
     ctx.reload_state::<ReloadState<A>>().instance.clone()
 }
 
 /// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].
-fn requests(body: Vec<u8>) -> Vec<OtlpPayload> {
+fn split_requests(body: Vec<u8>) -> Vec<OtlpPayload> {
     split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX)
         .into_iter()
         .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))

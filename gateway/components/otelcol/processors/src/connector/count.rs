@@ -19,7 +19,7 @@
 use connectors::measured::{AttributeSelector, MeasureSettings, MetricDefinition, MetricKind};
 use otelcol_shared::{
     DebugMetrics, OutputBlock,
-    statements::{explain, pattern},
+    statements::{locate_errors, pattern},
 };
 use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
@@ -123,7 +123,7 @@ impl<const LEVEL: usize> CountBlock<LEVEL> {
 
     fn check(&self) -> Result<(), Invalid> {
         let measure = self.measure().map(drop);
-        measure.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
+        measure.map_err(|errors| locate_errors(&errors, &[("conditions", &self.conditions)]))
     }
 
     fn measure(&self) -> Result<NumericExpressions, Vec<StatementError>> {
@@ -215,12 +215,12 @@ mod tests {
 
     use super::*;
 
-    fn names(text: &str, signal: Signal) -> Vec<String> {
+    fn metric_names(text: &str, signal: Signal) -> Vec<String> {
         let arguments: Arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
         let settings = arguments.settings(signal, &InstanceId::default()).unwrap();
         let definitions = settings.definitions.into_iter();
         definitions
-            .map(|made| format!("{}: {}", made.name, made.description))
+            .map(|metric| format!("{}: {}", metric.name, metric.description))
             .collect()
     }
 
@@ -228,21 +228,21 @@ mod tests {
     fn item_types_without_a_block_get_default_metrics() {
         let events = "trace.span.event.count: The number of span events observed.";
         let spans = "trace.span.count: The number of spans observed.";
-        assert_eq!(names("", Signal::Traces), [spans, events]);
+        assert_eq!(metric_names("", Signal::Traces), [spans, events]);
         let own = "spans {\nname = \"a\"\n}\nspans {\ndescription = \"b\"\n}";
         assert_eq!(
-            names(own, Signal::Traces),
+            metric_names(own, Signal::Traces),
             ["a: ", "trace.span.count: b", events]
         );
         assert_eq!(
-            names(own, Signal::Metrics),
+            metric_names(own, Signal::Metrics),
             [
                 "metric.count: The number of metrics observed.",
                 "metric.datapoint.count: The number of data points observed.",
             ]
         );
         let logs = "log.record.count: The number of log records observed.";
-        assert_eq!(names(own, Signal::Logs), [logs]);
+        assert_eq!(metric_names(own, Signal::Logs), [logs]);
     }
 
     #[test]
@@ -251,12 +251,12 @@ mod tests {
             let text = format!("{text}\noutput {{ }}");
             decode::<Arguments>(&text).unwrap_err()
         };
-        let wrong = refused("logs {\nconditions = [\"true\", \"severity_number >\"]\n}");
-        assert!(wrong.contains("conditions"), "{wrong}");
-        let wrong = refused("logs {\nattributes {\nkey = \"a\"\ndefault_value = []\n}\n}");
+        let error = refused("logs {\nconditions = [\"true\", \"severity_number >\"]\n}");
+        assert!(error.contains("conditions"), "{error}");
+        let error = refused("logs {\nattributes {\nkey = \"a\"\ndefault_value = []\n}\n}");
         assert!(
-            wrong.contains("must be a string, a number or a boolean"),
-            "{wrong}"
+            error.contains("must be a string, a number or a boolean"),
+            "{error}"
         );
     }
 

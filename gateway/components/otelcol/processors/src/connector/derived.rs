@@ -7,7 +7,7 @@ use engine::batch::{
 use protos::Signal;
 
 /// Forwards an encoded request of `items` items that was derived from `batch` within `memory`.
-pub(super) async fn forward(
+pub(super) async fn forward_derived(
     memory: WorkingMemory,
     output: &dyn Consumer,
     mut batch: Batch,

@@ -115,6 +115,7 @@ impl Arguments {
                 "must be greater than 0",
             ));
         }
+
         let is_movable = |handle: &ConsumerHandle| {
             let name = handle.0.id().rsplit('/').next().unwrap_or_default();
             let kind = name
@@ -185,7 +186,8 @@ impl Drop for PendingRequest<'_> {
                 .insert(self.slot.clone(), Instant::now())
                 .is_none()
         {
-            let (component, (level, key)) = (self.connector.ctx.id(), self.slot);
+            let component = self.connector.ctx.id();
+            let (level, key) = self.slot;
             tracing::warn!(%component, level, signal = %key.signal, "failing over: clients time out before the backend responds");
         }
     }
@@ -257,7 +259,8 @@ impl graph::Component for Component {
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let (signal, headers) = (batch.signal(), batch.context.metadata.clone());
+            let signal = batch.signal();
+            let headers = batch.context.metadata.clone();
             let mut staged = self.route(batch).await?;
             if self.arguments.backlog == BacklogPolicy::Move
                 && !headers.is_empty()
@@ -286,9 +289,12 @@ impl Component {
             signal: batch.signal(),
             tenant: batch.context.tenant.clone(),
         };
-        let (mut first_queued, mut refusal, mut skipped) = (None, None, Vec::new());
+
+        let mut first_queued = None;
+        let mut refusal = None;
+        let mut skipped = Vec::new();
         for (index, level) in self.levels.iter().enumerate() {
-            if level.of(signal).is_empty() {
+            if level.for_signal(signal).is_empty() {
                 continue;
             }
             let slot = (index, key.clone());
@@ -307,6 +313,7 @@ impl Component {
                 Err(error) => return Err(error),
             }
         }
+
         // Every level has failed. A queue still keeps the data safe.
         if let Some(level) = first_queued {
             return level.consume(batch).await;
@@ -344,7 +351,8 @@ impl Component {
 
     /// Whether every queue of these writes works or is due for a test.
     fn admits(&self, staged: &StagedWrites) -> bool {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let queues = staged
             .appends
             .iter()
@@ -432,7 +440,8 @@ impl Component {
 
     /// Updates the state from the node's queues, and returns those whose data is stalled.
     fn observe(&self, mut queues: Vec<QueueContents>) -> Vec<QueueContents> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         state
             .refusals
             .retain(|_, since| now - *since < self.arguments.retry_interval);
@@ -442,6 +451,7 @@ impl Component {
             .saturating_mul(2)
             .saturating_add(self.arguments.retry_interval);
         state.unanswered.retain(|_, since| now - *since < expiry);
+
         let mut previous = std::mem::take(&mut state.queues);
         queues.retain(|queue| state.destinations.contains(&queue.destination));
         queues.retain(|QueueContents { destination, key, stats, .. }| {
@@ -451,7 +461,7 @@ impl Component {
             let reasons = [RetryPolicy::DISABLED, RetryPolicy::EXPIRED].into_iter();
             let abandoned = reasons.filter_map(|reason| stats.dropped.get(reason)).sum();
             let is_stalled = progress.observe(stats.items, stats.delivered, abandoned, now, self.arguments.failure_timeout);
-            let (component, QueueKey { signal, tenant }) = (self.ctx.id(), key);
+            let component = self.ctx.id(); let QueueKey { signal, tenant } = key;
             match (had_failed, progress.has_failed()) {
                 (false, true) => tracing::warn!(%component, %destination, %signal, %tenant, "exporter is not delivering; failing over"),
                 (true, false) => tracing::info!(%component, %destination, %signal, %tenant, "exporter recovered; failing back"),
@@ -471,7 +481,8 @@ impl Component {
         {
             return None;
         }
-        let (state, now) = (self.state(), Instant::now());
+        let state = self.state();
+        let now = Instant::now();
         // The exporter may have recovered while other backlogs were moving.
         let source = (queue.destination.clone(), queue.key.clone());
         if !state.queues.get(&source)?.has_failed() {

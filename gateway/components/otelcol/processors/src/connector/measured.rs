@@ -10,7 +10,7 @@ use engine::{
 };
 use otelcol_shared::{
     ConsumerHandle, OutputBlock,
-    statements::{client, report_failures, sentence},
+    statements::{client_info, join_errors, report_failures},
 };
 use ottl::{ContextLevel, StatementError};
 use protos::Signal;
@@ -18,7 +18,7 @@ use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, uuid::uuid
 use syntax::{Value, value::Number};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::derived::forward;
+use super::derived::forward_derived;
 
 /// OTTL contexts as const parameters, so that a block can validate its own expressions.
 pub(super) const SPANS: usize = ContextLevel::Span as usize;
@@ -93,9 +93,13 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
             })
         });
         let settings: Result<_, Vec<StatementError>> = settings.collect();
-        let output = arguments.output().outputs(&ctx).of(Signal::Metrics).clone();
+        let output = arguments
+            .output()
+            .outputs(&ctx)
+            .for_signal(Signal::Metrics)
+            .clone();
         Ok(Self {
-            settings: settings.map_err(|wrong| sentence(&wrong))?,
+            settings: settings.map_err(|errors| join_errors(&errors))?,
             output: support::tenant_admission::guard(&ctx, output).generated(),
             failures: Arc::default(),
             ctx,
@@ -124,24 +128,28 @@ impl<A: MeasuredArguments> Component<A> {
     async fn accept(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let otlp = batch.payload.otlp()?;
         let signal = otlp.signal();
-        let place = signal as usize;
-        if self.settings[place].definitions.is_empty() {
+        let index = signal as usize;
+        if self.settings[index].definitions.is_empty() {
             return Ok(StagedWrites::nothing());
         }
+
         let body = otlp.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         batch.context.source_hash ^= xxh3_64(&body);
 
-        let (settings, failures) = (self.settings.clone(), self.failures.clone());
-        let (component, client) = (self.ctx.id().clone(), client(&batch.context));
+        let settings = self.settings.clone();
+        let failures = self.failures.clone();
+        let component = self.ctx.id().clone();
+        let client = client_info(&batch.context);
         let mut memory = self.ctx.working_memory(&batch);
-        let made = offload(body.len(), move || {
+
+        let derived = offload(body.len(), move || {
             let mut report = |text: &str, failure: &ottl::EvalError| {
                 report_failures(&failures, &component, text, failure);
             };
             let now = clock::nanoseconds();
-            let settings = &settings[place];
-            let made = derive(
+            let settings = &settings[index];
+            let derived = derive(
                 settings,
                 signal,
                 &body,
@@ -150,15 +158,16 @@ impl<A: MeasuredArguments> Component<A> {
                 &mut report,
                 &mut memory,
             );
-            (made, memory)
+            (derived, memory)
         });
-        let made = made.await;
-        let (made, memory) =
-            made.map_err(|error| Refusal::unavailable("stopped", error.to_string()))?;
+
+        let derived = derived.await;
+        let (derived, memory) =
+            derived.map_err(|error| Refusal::unavailable("stopped", error.to_string()))?;
         memory.check()?;
         let (metrics, points) =
-            made.map_err(|failure| Refusal::invalid("statement", failure.to_string()))?;
-        forward(
+            derived.map_err(|failure| Refusal::invalid("statement", failure.to_string()))?;
+        forward_derived(
             memory,
             &self.output,
             batch,

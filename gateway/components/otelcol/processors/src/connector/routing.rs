@@ -38,7 +38,7 @@ use engine::{
 use otelcol_shared::{
     ConsumerHandle, ProfilesOutputBlock,
     output::SignalRouter,
-    statements::{ErrorMode, client, report_failures},
+    statements::{ErrorMode, client_info, report_failures},
 };
 use ottl::EvalError;
 use protos::count_items;
@@ -119,7 +119,8 @@ impl Consumer for Component {
             let parts = offload(size as usize, move || table.split(batch)).await;
             let parts =
                 parts.map_err(|error| Refusal::unavailable("not_routed", error.to_string()))??;
-            let (mut staged, mut rejected) = (StagedWrites::nothing(), 0);
+            let mut staged = StagedWrites::nothing();
+            let mut rejected = 0;
             // A copy of some items must not allow a full queue to miss all of them.
             let is_split = parts.len() > 1;
             for (output, part) in parts {
@@ -147,7 +148,7 @@ struct RoutingTable {
 impl RoutingTable {
     /// Returns the non-empty parts of a batch with their outputs.
     fn split(&self, mut rest: Batch) -> Result<Vec<(SignalRouter, Batch)>, Refusal> {
-        let client = client(&rest.context);
+        let client = client_info(&rest.context);
         let mut report = |text: &str, error: &EvalError| {
             report_failures(&self.failures, self.ctx.id(), text, error)
         };
@@ -188,7 +189,8 @@ impl RoutingTable {
 
     /// Returns a batch for some items of `whole`. With all of them, it keeps the original encoding.
     fn part_of(&self, whole: &Batch, body: Vec<u8>) -> Result<Batch, Refusal> {
-        let (mut part, signal) = (whole.clone(), whole.payload.otlp()?.signal());
+        let mut part = whole.clone();
+        let signal = whole.payload.otlp()?.signal();
         let items = count_items(signal, &body);
         if items < whole.items() {
             self.ctx

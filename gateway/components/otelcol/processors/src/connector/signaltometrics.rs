@@ -30,7 +30,7 @@ use connectors::{
 };
 use otelcol_shared::{
     DebugMetrics, OutputBlock,
-    statements::{ErrorMode, explain, pattern},
+    statements::{ErrorMode, locate_errors, pattern},
 };
 use ottl::{ContextLevel, NumericExpressions, StatementError};
 use protos::Signal;
@@ -186,7 +186,7 @@ struct MetricSpec<'a> {
     values: Vec<&'a String>,
 }
 
-fn values<'a>(value: &'a String, count: &'a String) -> Vec<&'a String> {
+fn non_empty_expressions<'a>(value: &'a String, count: &'a String) -> Vec<&'a String> {
     let given = [value, count].into_iter();
     given.filter(|text| !text.is_empty()).collect()
 }
@@ -199,12 +199,12 @@ impl<const LEVEL: usize> MetricBlock<LEVEL> {
         let histogram = self.histogram.as_ref().map(|it| MetricSpec {
             block: "histogram",
             kind: MetricKind::Histogram(BucketLayout::Explicit(it.buckets.clone())),
-            values: values(&it.value, &it.count),
+            values: non_empty_expressions(&it.value, &it.count),
         });
         let exponential = self.exponential_histogram.as_ref().map(|it| MetricSpec {
             block: "exponential_histogram",
             kind: MetricKind::Histogram(BucketLayout::Exponential(it.max_size as usize)),
-            values: values(&it.value, &it.count),
+            values: non_empty_expressions(&it.value, &it.count),
         });
         let sum = self.sum.as_ref().map(|it| MetricSpec {
             block: "sum",
@@ -238,7 +238,7 @@ impl<const LEVEL: usize> MetricBlock<LEVEL> {
             return Err(Invalid::from((first.block, why)));
         }
         let measure = self.measure(&first).map(drop);
-        measure.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
+        measure.map_err(|errors| locate_errors(&errors, &[("conditions", &self.conditions)]))
     }
 
     fn check_buckets(&self) -> Result<(), Invalid> {
@@ -346,7 +346,7 @@ mod tests {
 
     use super::*;
 
-    fn settings(text: &str, signal: Signal) -> Result<MeasureSettings, String> {
+    fn decode_settings(text: &str, signal: Signal) -> Result<MeasureSettings, String> {
         let arguments = decode::<Arguments>(&format!("{text}\noutput {{ }}"))?;
         Ok(arguments
             .settings(signal, &InstanceId("me".to_owned()))
@@ -359,7 +359,7 @@ mod tests {
                     start_time)\"\ncount = \"Int(AdjustedCount())\"\n}\ninclude_resource_attributes {\n\
                     key = \"service.name\"\n}\nattributes {\nkey = \"a\"\noptional = true\n}\n}\n\
                     logs {\nname = \"n\"\nsum {\nvalue = \"1\"\n}\n}";
-        let specs = settings(text, Signal::Traces).unwrap();
+        let specs = decode_settings(text, Signal::Traces).unwrap();
         let instance = (
             "signaltometrics.service.instance.id".to_owned(),
             "me".to_owned(),
@@ -374,11 +374,11 @@ mod tests {
         assert_eq!(took.resource[0].key, "service.name");
         assert!(took.attributes[0].is_optional);
         assert_eq!(
-            settings(text, Signal::Logs).unwrap().definitions[0].kind,
+            decode_settings(text, Signal::Logs).unwrap().definitions[0].kind,
             MetricKind::Sum
         );
         assert!(
-            settings(text, Signal::Metrics)
+            decode_settings(text, Signal::Metrics)
                 .unwrap()
                 .definitions
                 .is_empty()
@@ -415,8 +415,8 @@ mod tests {
                 "mutually exclusive",
             ),
         ] {
-            let wrong = settings(text, Signal::Logs).unwrap_err();
-            assert!(wrong.contains(expected), "{text}: {wrong}");
+            let error = decode_settings(text, Signal::Logs).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -31,7 +31,7 @@ use otelcol_shared::{
     ConsumerHandle, OutputBlock,
     decoded::{with_identity, with_item},
     logfmt,
-    text::plain,
+    text::format_plain,
 };
 use protos::{
     RequestPart, Scope, Signal,
@@ -46,7 +46,7 @@ use protos::{
 };
 use support::clock;
 
-use super::derived::forward;
+use super::derived::forward_derived;
 
 const SERVICE_NAME: &str = "service.name";
 
@@ -150,7 +150,11 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
+        let output = arguments
+            .output
+            .outputs(&ctx)
+            .for_signal(Signal::Logs)
+            .clone();
         Ok(Self {
             ctx,
             log_lines: SpanLogger(arguments),
@@ -189,10 +193,10 @@ impl Component {
         let body = batch.payload.otlp()?.bytes();
         let body = body.map_err(|error| malformed(error.to_string()))?;
         let mut memory = self.ctx.working_memory(&batch);
-        let (records, logs) = self
-            .log_lines
-            .of(&body, clock::nanoseconds(), &mut memory)?;
-        forward(memory, &self.output, batch, (Signal::Logs, records, logs)).await
+        let (records, logs) =
+            self.log_lines
+                .convert_request(&body, clock::nanoseconds(), &mut memory)?;
+        forward_derived(memory, &self.output, batch, (Signal::Logs, records, logs)).await
     }
 }
 
@@ -232,13 +236,14 @@ fn any_text(text: String) -> Option<AnyValue> {
 
 impl SpanLogger {
     /// Converts a request received at `now`. Also returns the number of records.
-    fn of(
+    fn convert_request(
         &self,
         body: &[u8],
         now: u64,
         memory: &mut WorkingMemory,
     ) -> Result<(u64, Vec<u8>), Refusal> {
-        let (mut records, mut request) = (0, Vec::new());
+        let mut records = 0;
+        let mut request = Vec::new();
         for entry in resources(body) {
             let mut scopes = Vec::new();
             let convert = |resource: &Resource, memory: &mut WorkingMemory| {
@@ -267,7 +272,9 @@ impl SpanLogger {
         now: u64,
         memory: &mut WorkingMemory,
     ) -> Result<(u64, Vec<u8>), Refusal> {
-        let (mut records, mut logs, mut last_trace) = (0, Vec::new(), None);
+        let mut records = 0;
+        let mut logs = Vec::new();
+        let mut last_trace = None;
         with_identity(
             RequestPart::Scope,
             entry.bytes(),
@@ -300,7 +307,8 @@ impl SpanLogger {
         starts_trace: bool,
         mut add: impl FnMut(LogRecord) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let (arguments, keys) = (&self.0, &self.0.overrides);
+        let arguments = &self.0;
+        let keys = &self.0.overrides;
         let trace = HEXLOWER.encode(&span.trace_id);
         if arguments.processes && starts_trace {
             let mut process = LogFields::default();
@@ -308,6 +316,7 @@ impl SpanLogger {
             process.put_text(&keys.trace_id_key, trace.clone());
             add(self.record("process", &process))?;
         }
+
         let mut pairs = LogFields::default();
         self.put_span(&mut pairs, span, scope);
         self.put_process(&mut pairs, resource);
@@ -318,6 +327,7 @@ impl SpanLogger {
         if arguments.roots && span.parent_span_id.iter().all(|byte| *byte == 0) {
             add(self.record("root", &pairs))?;
         }
+
         for event in span.events.iter().filter(|_| arguments.events) {
             let mut pairs = pairs.clone();
             pairs.put_attributes(&arguments.event_attributes, &event.attributes);
@@ -344,6 +354,7 @@ impl SpanLogger {
         if let Some(status) = status {
             pairs.put_text(&keys.status_key, status.to_owned());
         }
+
         for key in &self.0.span_attributes {
             // Tempo and Jaeger display the scope as span attributes.
             let of_scope = match key.as_str() {
@@ -360,7 +371,7 @@ impl SpanLogger {
 
     fn put_process<'a>(&'a self, pairs: &mut LogFields<'a>, resource: &[KeyValue]) {
         let service = resource.iter().find(|it| it.key == SERVICE_NAME);
-        let service = service.map(|it| plain(it.value.as_ref()));
+        let service = service.map(|it| format_plain(it.value.as_ref()));
         pairs.put_text(&self.0.overrides.service_key, service.unwrap_or_default());
         pairs.put_attributes(&self.0.process_attributes, resource);
     }
@@ -369,7 +380,7 @@ impl SpanLogger {
         let texts = pairs
             .0
             .iter()
-            .map(|(key, value)| (*key, plain(value.as_ref())));
+            .map(|(key, value)| (*key, format_plain(value.as_ref())));
         let texts: Vec<_> = texts.collect();
         let line = logfmt::line(texts.iter().map(|(key, text)| (*key, text.as_str())));
         let mut attributes = LogFields::default();
@@ -403,7 +414,7 @@ mod tests {
 
     use super::*;
 
-    fn pair(key: &str, value: Value) -> KeyValue {
+    fn typed_attribute(key: &str, value: Value) -> KeyValue {
         KeyValue {
             key: key.to_owned(),
             value: Some(AnyValue { value: Some(value) }),
@@ -411,12 +422,12 @@ mod tests {
         }
     }
 
-    fn text(key: &str, value: &str) -> KeyValue {
-        pair(key, Value::StringValue(value.to_owned()))
+    fn text_attribute(key: &str, value: &str) -> KeyValue {
+        typed_attribute(key, Value::StringValue(value.to_owned()))
     }
 
     /// Two spans of one trace. The first is the root and has an event.
-    fn request() -> ExportTraceServiceRequest {
+    fn sample_request() -> ExportTraceServiceRequest {
         let span = |name: &str, parent: u8| Span {
             trace_id: vec![0xab; 16],
             span_id: vec![1; 8],
@@ -427,19 +438,23 @@ mod tests {
             ..Span::default()
         };
         let root = Span {
-            attributes: vec![pair("http.status", Value::IntValue(500))],
+            attributes: vec![typed_attribute("http.status", Value::IntValue(500))],
             status: Some(Status {
                 code: StatusCode::Error.into(),
                 ..Status::default()
             }),
             events: vec![Event {
-                attributes: vec![text("message", "it \"broke\"")],
+                attributes: vec![text_attribute("message", "it \"broke\"")],
                 ..Event::default()
             }],
             ..span("GET /", 0)
         };
+
         let resource = Resource {
-            attributes: vec![text(SERVICE_NAME, "shop"), text("pod", "p1")],
+            attributes: vec![
+                text_attribute(SERVICE_NAME, "shop"),
+                text_attribute("pod", "p1"),
+            ],
             ..Resource::default()
         };
         ExportTraceServiceRequest {
@@ -463,7 +478,7 @@ mod tests {
         let arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
         let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
         let (count, logs) = SpanLogger(arguments)
-            .of(&request().encode_to_vec(), 400, &mut memory)
+            .convert_request(&sample_request().encode_to_vec(), 400, &mut memory)
             .unwrap();
         let logs = ExportLogsServiceRequest::decode(&*logs).unwrap();
         let scopes = logs.resource_logs.into_iter().flat_map(|it| it.scope_logs);
@@ -471,9 +486,13 @@ mod tests {
             assert_eq!(record.observed_time_unix_nano, 400);
             let attributes = record.attributes.iter();
             let attributes =
-                attributes.map(|it| format!("{}:{}", it.key, plain(it.value.as_ref())));
+                attributes.map(|it| format!("{}:{}", it.key, format_plain(it.value.as_ref())));
             let attributes: Vec<_> = attributes.collect();
-            format!("[{}] {}", attributes.join(" "), plain(record.body.as_ref()))
+            format!(
+                "[{}] {}",
+                attributes.join(" "),
+                format_plain(record.body.as_ref())
+            )
         });
         let records: Vec<_> = records.collect();
         assert_eq!(count, records.len() as u64);

@@ -173,7 +173,7 @@ impl DimensionBlock {
     }
 }
 
-fn build(dimensions: &[DimensionBlock]) -> Vec<connectors::Dimension> {
+fn build_dimensions(dimensions: &[DimensionBlock]) -> Vec<connectors::Dimension> {
     dimensions.iter().map(DimensionBlock::build).collect()
 }
 
@@ -349,23 +349,24 @@ impl AggregationArguments for Arguments {
         let has_instance = self.include_collector_instance_id;
         let events = self.events.as_ref().filter(|events| events.enabled);
         let exemplars = self.exemplars.as_ref().filter(|it| it.enabled);
+
         SpanMetricsSettings {
             namespace: self.namespace.clone(),
             temporality: match self.aggregation_temporality {
                 Temporality::Cumulative => AggregationTemporality::Cumulative,
                 Temporality::Delta => AggregationTemporality::Delta,
             },
-            dimensions: build(&self.dimensions),
-            calls_dimensions: build(&self.calls_dimensions),
-            duration_dimensions: build(&self.histogram.dimensions),
-            events_dimensions: events.map(|events| build(&events.dimensions)),
+            dimensions: build_dimensions(&self.dimensions),
+            calls_dimensions: build_dimensions(&self.calls_dimensions),
+            duration_dimensions: build_dimensions(&self.histogram.dimensions),
+            events_dimensions: events.map(|events| build_dimensions(&events.dimensions)),
             exclude_dimensions: self.exclude_dimensions.clone(),
             scopes: self.include_instrumentation_scope.clone(),
             instance: ctx
                 .services()
                 .cluster()
                 .member()
-                .or_else(|| has_instance.then(|| aggregation::instance::<SpanMetrics>(ctx))),
+                .or_else(|| has_instance.then(|| aggregation::instance_id::<SpanMetrics>(ctx))),
             resource_keys: self.resource_metrics_key_attributes.clone(),
             resources_max: size(self.resource_metrics_cache_size),
             series_max: size(self.aggregation_cardinality_limit),
@@ -396,7 +397,7 @@ mod tests {
     use super::*;
 
     /// Adds the required blocks to `text`.
-    fn with(text: &str) -> String {
+    fn with_required_blocks(text: &str) -> String {
         format!("histogram {{ explicit {{ }} }}\noutput {{ }}\n{text}")
     }
 
@@ -410,14 +411,29 @@ mod tests {
                 "exponential",
             ),
             (
-                &with("metrics_flush_interval = \"0s\""),
+                &with_required_blocks("metrics_flush_interval = \"0s\""),
                 "metrics_flush_interval",
             ),
-            (&with("aggregation_temporality = \"delta\""), "DELTA"),
-            (&with("dimension { name = \"span.name\" }"), "span.name"),
-            (&with("dimension { default = \"x\" }"), "name"),
-            (&with("dimension {\nname = \"a\"\nglob = \"b\"\n}"), "glob"),
-            (&with("events { enabled = true }"), "dimension"),
+            (
+                &with_required_blocks("aggregation_temporality = \"delta\""),
+                "DELTA",
+            ),
+            (
+                &with_required_blocks("dimension { name = \"span.name\" }"),
+                "span.name",
+            ),
+            (
+                &with_required_blocks("dimension { default = \"x\" }"),
+                "name",
+            ),
+            (
+                &with_required_blocks("dimension {\nname = \"a\"\nglob = \"b\"\n}"),
+                "glob",
+            ),
+            (
+                &with_required_blocks("events { enabled = true }"),
+                "dimension",
+            ),
         ] {
             let error = decode::<Arguments>(text).unwrap_err();
             assert!(error.contains(found), "{text}: {error}");
@@ -426,9 +442,10 @@ mod tests {
 
     #[test]
     fn unused_cache_sizes_cause_warnings() {
-        let text = with("dimensions_cache_size = 5\nmetric_timestamp_cache_size = 6");
+        let text =
+            with_required_blocks("dimensions_cache_size = 5\nmetric_timestamp_cache_size = 6");
         assert_eq!(warnings::<Arguments>(&text).len(), 2);
-        assert_eq!(warnings::<Arguments>(&with("")), [""; 0]);
+        assert_eq!(warnings::<Arguments>(&with_required_blocks("")), [""; 0]);
     }
 
     #[test]

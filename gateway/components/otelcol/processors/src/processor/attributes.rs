@@ -129,7 +129,8 @@ impl Processor for AttributeEditor {
         ctx: &ComponentContext,
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let (items, context) = (batch.items(), batch.context.clone());
+        let items = batch.items();
+        let context = batch.context.clone();
         rewrite(batch, ctx, |signal, body, meter| {
             let body = self.edit(signal, body, &context, meter)?;
             Some(EditedRequest { body, items })

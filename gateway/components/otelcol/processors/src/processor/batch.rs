@@ -243,7 +243,7 @@ impl MetadataCombinations {
 mod tests {
     use super::*;
 
-    fn metadata(value: &str) -> RequestMetadata {
+    fn tenant_metadata(value: &str) -> RequestMetadata {
         RequestMetadata::new([("tenant".to_owned(), value.to_owned())])
     }
 
@@ -257,24 +257,24 @@ mod tests {
             ),
             ..BatchContext::default()
         };
-        let kept = forwarded_metadata(&context, &["Listed".to_owned()]);
-        assert_eq!(kept.iter().collect::<Vec<_>>(), pairs[..2]);
+        let forwarded = forwarded_metadata(&context, &["Listed".to_owned()]);
+        assert_eq!(forwarded.iter().collect::<Vec<_>>(), pairs[..2]);
     }
 
     #[test]
     fn metadata_cardinality_is_limited() {
         let combinations = MetadataCombinations::new(2);
         for value in ["a", "b", "a"] {
-            assert_eq!(combinations.admit(&metadata(value)), Ok(()));
+            assert_eq!(combinations.admit(&tenant_metadata(value)), Ok(()));
         }
-        let refusal = combinations.admit(&metadata("c")).unwrap_err();
+        let refusal = combinations.admit(&tenant_metadata("c")).unwrap_err();
         assert_eq!(
             (refusal.kind, refusal.is_retryable()),
             (RefusalKind::Invalid, false)
         );
         assert_eq!(combinations.admit(&RequestMetadata::default()), Ok(()));
         let unbounded = MetadataCombinations::new(0);
-        assert!((0..100).all(|n| unbounded.admit(&metadata(&n.to_string())).is_ok()));
+        assert!((0..100).all(|n| unbounded.admit(&tenant_metadata(&n.to_string())).is_ok()));
     }
 
     #[test]
@@ -289,6 +289,7 @@ mod tests {
             debug_metrics: None,
         };
         assert_eq!(good.check(), Ok(()));
+
         let small = Arguments {
             send_batch_max_size: Some(9),
             ..good.clone()
@@ -302,6 +303,7 @@ mod tests {
             };
             assert_eq!((large.check(), large.max_size()), (Ok(()), max));
         }
+
         let twice = vec!["a".to_owned(), "A".to_owned()];
         let twice = Arguments {
             metadata_keys: twice,

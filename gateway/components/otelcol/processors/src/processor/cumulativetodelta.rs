@@ -132,8 +132,8 @@ impl MetricFilter {
             )),
             (Some(by), metrics) => {
                 let names = StringMatcher::new(by, metrics);
-                let wrong = |error| ArgumentError::new("metrics", format!("is invalid: {error}"));
-                names.map(Some).map_err(wrong)
+                let invalid = |error| ArgumentError::new("metrics", format!("is invalid: {error}"));
+                names.map(Some).map_err(invalid)
             }
         }
     }
@@ -208,7 +208,7 @@ impl ReloadState {
         let before = clock::nanoseconds().saturating_sub(journal::RETENTION.as_nanos() as u64);
         let tenants = self.over_limit.lock().clone();
         for tenant in tenants {
-            let deltas = self.tenants.of(&tenant);
+            let deltas = self.tenants.for_tenant(&tenant);
             let mut series = deltas.lock();
             series.forget(before);
             if series.is_empty() {
@@ -278,8 +278,12 @@ impl KeyedState for Component {
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
             let tenant = &chunk.tenant;
-            let deltas = self.state.tenants.of(tenant);
-            let journal = self.state.journals.of(&self.ctx, tenant, &deltas).await?;
+            let deltas = self.state.tenants.for_tenant(tenant);
+            let journal = self
+                .state
+                .journals
+                .for_tenant(&self.ctx, tenant, &deltas)
+                .await?;
             journal
                 .append(self.ctx.services().wal(), chunk.body.clone())
                 .await
@@ -313,12 +317,17 @@ impl Component {
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
         let tenant = batch.context.tenant.clone();
-        let deltas = self.state.tenants.of(&tenant);
-        let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
+        let deltas = self.state.tenants.for_tenant(&tenant);
+        let journal = self
+            .state
+            .journals
+            .for_tenant(&self.ctx, &tenant, &deltas)
+            .await?;
         // With "keep", an evicted series would send its whole total again.
         if self.initial_value != InitialValue::Keep {
             self.state.tenants.forget_moved(&batch.context);
         }
+
         // Other members may have owned any key before this process started.
         let begun = ring_key.map_or(journal.begun(), |_| journal.opened());
         let tracked_since = begun.max(batch.context.takeover.time);
@@ -327,8 +336,10 @@ impl Component {
             InitialValue::Keep => FirstPointPolicy::Kept,
             InitialValue::Drop => FirstPointPolicy::Dropped,
         };
+
         let matchers = self.matchers.clone();
-        let (state, owner) = (self.state.clone(), tenant.clone());
+        let state = self.state.clone();
+        let owner = tenant.clone();
         let limit = SeriesLimit::new(&self.ctx, &batch);
         let converted = convert(&self.ctx, &batch, move |body| {
             let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
@@ -347,6 +358,7 @@ impl Component {
             let change = PendingChange::new(deltas, parts);
             checked.map(|()| (totals, converted, change))
         });
+
         let (totals, converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.merge(journal.stage(&tenant, totals));

@@ -126,7 +126,7 @@ impl KeyedState for Component {
     }
 
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
-        let totals = self.tenants.of(&chunk.tenant);
+        let totals = self.tenants.for_tenant(&chunk.tenant);
         self.ctx.limit_state(totals.lock().charge(), &chunk.tenant);
         Box::pin(transfer::import(totals, chunk))
     }
@@ -151,7 +151,10 @@ impl Component {
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
-        let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
+        let (totals, series_max) = (
+            self.tenants.for_tenant(&batch.context.tenant),
+            self.series_max,
+        );
         if ring_key.is_none() {
             self.tenants.forget_moved(&batch.context);
         }

@@ -104,7 +104,7 @@ impl Processor for LabelsByHost {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self::of(&arguments, ctx.id()))
+        Ok(Self::from_arguments(&arguments, ctx.id()))
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> Exports {
@@ -141,12 +141,12 @@ pub struct LabelsByHost {
 }
 
 impl LabelsByHost {
-    fn of(arguments: &Arguments, component: &str) -> Self {
+    fn from_arguments(arguments: &Arguments, component: &str) -> Self {
         let mut targets = HashMap::new();
         for target in &arguments.targets {
             match target.get("__address__") {
                 Some(address) => {
-                    targets.insert(host(address), target.clone());
+                    targets.insert(strip_port(address), target.clone());
                 }
                 None => tracing::warn!(
                     component,
@@ -207,22 +207,22 @@ impl LabelsByHost {
                     client.map(|client| client.to_canonical().to_string())
                 }
             };
-            found.map(|found| canonical(&found))
+            found.map(|found| canonical_host(&found))
         })
     }
 }
 
 /// Strips the optional port from an address.
-fn host(address: &str) -> String {
+fn strip_port(address: &str) -> String {
     if address.parse::<IpAddr>().is_ok() {
-        return canonical(address);
+        return canonical_host(address);
     }
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    canonical(host.trim_start_matches('[').trim_end_matches(']'))
+    canonical_host(host.trim_start_matches('[').trim_end_matches(']'))
 }
 
 /// Normalizes an IP address. Host names are returned unchanged.
-fn canonical(host: &str) -> String {
+fn canonical_host(host: &str) -> String {
     let address = host.parse::<IpAddr>();
     address.map_or_else(
         |_| host.to_owned(),
@@ -243,12 +243,17 @@ mod tests {
     use super::*;
 
     /// Processes a resource with `attributes` and formats the result.
-    fn labelled(arguments: &str, attributes: &[(&str, &str)], client: Option<&str>) -> String {
+    fn labelled_attributes(
+        arguments: &str,
+        attributes: &[(&str, &str)],
+        client: Option<&str>,
+    ) -> String {
         let targets = "targets = [\n{\"__address__\" = \"1.1.1.1:80\", \"__meta_x\" = \"y\", \"key\" = \
                        \"new\"},\n{\"__address__\" = \"[fd00::1]:80\", \"key\" = \"six\"},\n{\"job\" = \
                        \"nowhere\"},\n]";
         let arguments: Arguments =
             decode(&format!("{targets}\n{arguments}\noutput {{ }}")).unwrap();
+
         let attributes = attributes.iter().map(|(key, value)| KeyValue {
             key: (*key).to_owned(),
             value: Some(AnyValue {
@@ -265,9 +270,10 @@ mod tests {
                 ..ResourceSpans::default()
             }],
         };
+
         let body = request.encode_to_vec();
         let client = client.map(|client| client.parse().unwrap());
-        let labelled = LabelsByHost::of(&arguments, "x")
+        let labelled = LabelsByHost::from_arguments(&arguments, "x")
             .add(&body, client, &mut protos::Unmetered)
             .unwrap_or(body);
         let labelled = ExportTraceServiceRequest::decode(&*labelled).unwrap();
@@ -275,6 +281,7 @@ mod tests {
             .resource
             .clone()
             .unwrap_or_default();
+
         let found = resource.attributes.into_iter().map(|found| {
             let Some(Value::StringValue(text)) = found.value.unwrap().value else {
                 panic!("{}", found.key);
@@ -295,9 +302,17 @@ mod tests {
         ] {
             let operation = format!("operation_type = \"{operation}\"");
             let expected = format!("key={changed} net.host.ip=1.1.1.1");
-            assert_eq!(labelled(&operation, &old, None), expected, "{operation}");
+            assert_eq!(
+                labelled_attributes(&operation, &old, None),
+                expected,
+                "{operation}"
+            );
             let expected = format!("net.host.ip=1.1.1.1{added}");
-            assert_eq!(labelled(&operation, &new, None), expected, "{operation}");
+            assert_eq!(
+                labelled_attributes(&operation, &new, None),
+                expected,
+                "{operation}"
+            );
         }
         assert!(decode::<Arguments>("targets = []\noperation_type = \"x\"\noutput { }").is_err());
     }
@@ -324,11 +339,14 @@ mod tests {
                 .map(|(key, value)| format!("{key}={value}"))
                 .collect();
             let expected = before.join(" ") + expected;
-            assert_eq!(labelled("", attributes, client), expected);
+            assert_eq!(labelled_attributes("", attributes, client), expected);
         }
         let by_name = "pod_associations = [\"hostname\", \"net.host.ip\"]";
         let both = [("net.host.ip", "3.3.3.3"), ("host.name", "1.1.1.1")];
-        assert!(labelled(by_name, &both, None).ends_with(there));
-        assert_eq!(labelled(by_name, &[("ip", "1.1.1.1")], None), "ip=1.1.1.1");
+        assert!(labelled_attributes(by_name, &both, None).ends_with(there));
+        assert_eq!(
+            labelled_attributes(by_name, &[("ip", "1.1.1.1")], None),
+            "ip=1.1.1.1"
+        );
     }
 }

@@ -35,8 +35,8 @@ use engine::{
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
     statements::{
-        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
-        report_failures, sentence,
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, join_errors,
+        locate_errors, pattern, report_failures,
     },
 };
 use ottl::{
@@ -154,7 +154,7 @@ pub struct LogConditions {
 impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
     fn check(&self) -> Result<(), Invalid> {
         let compiled = self.compile().map(drop);
-        compiled.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
+        compiled.map_err(|errors| locate_errors(&errors, &[("conditions", &self.conditions)]))
     }
 
     fn compile(&self) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
@@ -186,7 +186,7 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
 /// An argument name, the context that it implies, and its conditions.
 type List<'a> = (&'static str, ContextLevel, &'a [String]);
 
-fn compile(
+fn compile_lists(
     signal: Signal,
     lists: &[List<'_>],
 ) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
@@ -196,10 +196,10 @@ fn compile(
         .collect()
 }
 
-fn check(signal: Signal, lists: &[List<'_>]) -> Result<(), Invalid> {
-    compile(signal, lists).map(drop).map_err(|wrong| {
+fn check_lists(signal: Signal, lists: &[List<'_>]) -> Result<(), Invalid> {
+    compile_lists(signal, lists).map(drop).map_err(|errors| {
         let lists: Vec<_> = lists.iter().map(|(name, _, list)| (*name, *list)).collect();
-        explain(&wrong, &lists)
+        locate_errors(&errors, &lists)
     })
 }
 
@@ -213,7 +213,7 @@ impl TraceConditions {
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        check(Signal::Traces, &self.lists())
+        check_lists(Signal::Traces, &self.lists())
     }
 }
 
@@ -227,7 +227,7 @@ impl MetricConditions {
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        check(Signal::Metrics, &self.lists())
+        check_lists(Signal::Metrics, &self.lists())
     }
 }
 
@@ -240,7 +240,7 @@ impl LogConditions {
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        check(Signal::Logs, &self.lists())
+        check_lists(Signal::Logs, &self.lists())
     }
 }
 
@@ -293,7 +293,7 @@ impl Arguments {
                 (all(&self.log_conditions)?, old)
             }
         };
-        conditions.extend(compile(signal, &old.unwrap_or_default())?);
+        conditions.extend(compile_lists(signal, &old.unwrap_or_default())?);
         Ok(conditions)
     }
 }
@@ -327,7 +327,8 @@ impl Processor for FilterProcessor {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let rules = FilterRules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
+        let rules =
+            FilterRules::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         Ok(Self {
             rules: Arc::new(rules),
             unparsed: arguments.unparsed,
@@ -351,7 +352,8 @@ impl Processor for FilterProcessor {
             return Ok(());
         }
         let (layout, body) = request(batch)?;
-        let (rules, client) = (self.rules.clone(), client(&batch.context));
+        let rules = self.rules.clone();
+        let client = client_info(&batch.context);
         let mut memory = ctx.working_memory(batch);
         memory.reserve(body.len())?;
         let work = offload(body.len(), move || rules.apply(signal, &body, &client));

@@ -201,7 +201,8 @@ impl Component {
             Some(part) => Bytes::from(part),
             None => body.clone(),
         };
-        let (waiting, passing) = (part(true), part(false));
+        let waiting = part(true);
+        let passing = part(false);
         let mut staged = StagedWrites::nothing();
         if !waiting.is_empty() {
             let items = count_items(signal, &waiting);
@@ -262,6 +263,7 @@ impl IntervalWorker {
             records: Vec::new(),
             context: BatchContext::default(),
         };
+
         loop {
             tokio::select! {
                 biased;
@@ -281,6 +283,7 @@ impl IntervalWorker {
                 }
             }
         }
+
         while !worker.is_full()
             && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
         {
@@ -306,7 +309,9 @@ impl IntervalWorker {
         }
         let number = self.records.len();
         self.records.push((entry.position, 0));
-        let (records, items, mut superseded) = (&mut self.records, entry.record.items, 0);
+        let records = &mut self.records;
+        let items = entry.record.items;
+        let mut superseded = 0;
         self.latest.take(number, &body, |record| {
             records[record].1 += 1;
             superseded += 1;
@@ -326,6 +331,7 @@ impl IntervalWorker {
             .rev()
             .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))
             .collect();
+
         while let Some(part) = parts.pop() {
             let batch = Batch {
                 context: self.context.clone(),
@@ -351,6 +357,7 @@ impl IntervalWorker {
                 }
             }
         }
+
         (self.latest, self.bytes) = (LatestPoints::default(), 0);
         self.charge.set(0);
         for (position, superseded) in self.records.drain(..) {

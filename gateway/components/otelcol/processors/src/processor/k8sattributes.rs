@@ -197,7 +197,8 @@ impl Processor for K8sAttributesProcessor {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         self.ready().await?;
-        let (items, client) = (batch.items(), batch.context.client);
+        let items = batch.items();
+        let client = batch.context.client;
         let (signal, body) = request(batch)?;
         let mut memory = ctx.working_memory(batch);
         match self
@@ -251,8 +252,8 @@ type SharedCluster = Mutex<Option<Arc<ClusterCache>>>;
 
 impl K8sAttributesProcessor {
     fn keep(&self, cluster: Option<Arc<ClusterCache>>) {
-        let kept = self.ctx.reload_state::<SharedCluster>();
-        *kept.lock() = cluster;
+        let shared = self.ctx.reload_state::<SharedCluster>();
+        *shared.lock() = cluster;
     }
 
     /// Watches the cluster and reports health until cancelled.

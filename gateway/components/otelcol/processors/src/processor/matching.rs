@@ -266,6 +266,7 @@ impl CompiledMatcher {
                 .map(|block| AttributeMatcher::new(by, block))
                 .collect()
         };
+
         if signal == Signal::Metrics {
             let names = texts(&block.metric_names)?;
             return Ok(names.map(|names| Self {
@@ -275,6 +276,7 @@ impl CompiledMatcher {
                 item: ItemConditions::Metric(names),
             }));
         }
+
         let library = |block: &LibraryBlock| -> Result<_, PatternError> {
             let version = block.version.as_ref().map(std::slice::from_ref);
             let version = version
@@ -299,6 +301,7 @@ impl CompiledMatcher {
                 attributes,
             },
         };
+
         Ok(Some(Self {
             services: texts(&block.services)?,
             resources: wanted(&block.resources)?,
@@ -337,6 +340,7 @@ impl ItemConditions {
         let is = |texts: &Option<StringMatcher>, text: &str| {
             texts.as_ref().is_none_or(|texts| texts.matches(text))
         };
+
         match self {
             Self::Log {
                 bodies,
@@ -408,6 +412,7 @@ impl MatchBlock {
             ("span_kinds", !self.span_kinds.is_empty(), &[Traces]),
             ("span_names", !self.span_names.is_empty(), &[Traces]),
         ];
+
         let mut given = arguments
             .iter()
             .filter(|(_, is_given, _)| *is_given)
@@ -422,6 +427,7 @@ impl MatchBlock {
         if let Some((name, ..)) = given.find(|(.., signals)| !signals.contains(&signal)) {
             return Err(format!("{signal} have no {name} to match on"));
         }
+
         let unknown = |kind: &&String| !SPAN_KINDS[1..].contains(&kind.as_str());
         match self.span_kinds.iter().find(unknown) {
             Some(kind) if self.match_type == MatchType::Strict => {

@@ -84,7 +84,9 @@ impl Arguments {
         if self.check_interval.is_zero() {
             return refuse("check_interval", "must be greater than 0");
         }
-        let (limit, spike) = (self.limit.bytes(), self.spike_limit.bytes());
+
+        let limit = self.limit.bytes();
+        let spike = self.spike_limit.bytes();
         if limit > 0 && self.limit_percentage > 0 {
             return refuse(
                 "limit_percentage",
@@ -101,6 +103,7 @@ impl Arguments {
                 self.check_intervals()
             };
         }
+
         if self.limit_percentage == 0 {
             return refuse("limit", "or limit_percentage must be greater than 0");
         }
@@ -138,6 +141,7 @@ impl Arguments {
                 ));
             }
         }
+
         for (floor, ceiling, name) in [
             (
                 self.min_gc_interval_when_hard_limited,
@@ -261,7 +265,7 @@ impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         let reservation = batch.context.reservation.as_ref();
         let own = reservation.map_or(0, |reservation| reservation.bytes());
-        match admit(&self.arguments, self.ctx.services().memory(), own) {
+        match admit_batch(&self.arguments, self.ctx.services().memory(), own) {
             Ok(()) => {
                 self.accepted.count_items(&batch);
                 self.outputs.consume(batch)
@@ -275,8 +279,9 @@ impl Consumer for Component {
 }
 
 /// Admits or refuses a batch that accounts for `own` bytes of the current usage.
-fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), Refusal> {
-    let (used, threshold) = (memory.used(), arguments.threshold(memory.limit()));
+fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), Refusal> {
+    let used = memory.used();
+    let threshold = arguments.threshold(memory.limit());
     if used <= threshold {
         return Ok(());
     }
@@ -306,7 +311,7 @@ fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), R
 mod tests {
     use super::*;
 
-    fn arguments(limit: u64, spike: u64, percentages: (u32, u32)) -> Arguments {
+    fn limit_arguments(limit: u64, spike: u64, percentages: (u32, u32)) -> Arguments {
         Arguments {
             check_interval: Duration::from_secs(2),
             limit: ByteSize(limit),
@@ -326,29 +331,30 @@ mod tests {
     fn limits_are_validated() {
         let mib = MEBIBYTE;
         for (arguments, field) in [
-            (arguments(10 * mib, 0, (0, 0)), ""),
-            (arguments(10 * mib, 2 * mib, (0, 0)), ""),
-            (arguments(0, 0, (80, 20)), ""),
-            (arguments(0, 0, (0, 0)), "limit"),
-            (arguments(mib - 1, 0, (0, 0)), "limit"),
-            (arguments(10 * mib, 10 * mib, (0, 0)), "spike_limit"),
-            (arguments(10 * mib, 0, (80, 20)), "limit_percentage"),
-            (arguments(0, 0, (101, 20)), "limit_percentage"),
-            (arguments(0, 0, (80, 0)), "spike_limit_percentage"),
-            (arguments(0, 0, (80, 80)), "spike_limit_percentage"),
+            (limit_arguments(10 * mib, 0, (0, 0)), ""),
+            (limit_arguments(10 * mib, 2 * mib, (0, 0)), ""),
+            (limit_arguments(0, 0, (80, 20)), ""),
+            (limit_arguments(0, 0, (0, 0)), "limit"),
+            (limit_arguments(mib - 1, 0, (0, 0)), "limit"),
+            (limit_arguments(10 * mib, 10 * mib, (0, 0)), "spike_limit"),
+            (limit_arguments(10 * mib, 0, (80, 20)), "limit_percentage"),
+            (limit_arguments(0, 0, (101, 20)), "limit_percentage"),
+            (limit_arguments(0, 0, (80, 0)), "spike_limit_percentage"),
+            (limit_arguments(0, 0, (80, 80)), "spike_limit_percentage"),
         ] {
             let refused = arguments.check().err().map_or("", |error| error.argument);
             assert_eq!(refused, field, "{arguments:?}");
         }
+
         let never = Arguments {
             check_interval: Duration::ZERO,
-            ..arguments(10 * mib, 0, (0, 0))
+            ..limit_arguments(10 * mib, 0, (0, 0))
         };
         assert_eq!(never.check().unwrap_err().argument, "check_interval");
         let below = Duration::from_secs(1);
         let soft = Arguments {
             max_gc_interval_when_soft_limited: below,
-            ..arguments(10 * mib, 0, (0, 0))
+            ..limit_arguments(10 * mib, 0, (0, 0))
         };
         assert_eq!(
             soft.check().unwrap_err().argument,
@@ -359,33 +365,36 @@ mod tests {
     #[test]
     fn thresholds_match_the_collector() {
         let mib = MEBIBYTE;
-        assert_eq!(arguments(10 * mib, 0, (0, 0)).threshold(0), 8 * mib);
-        assert_eq!(arguments(10 * mib, 4 * mib, (0, 0)).threshold(0), 6 * mib);
+        assert_eq!(limit_arguments(10 * mib, 0, (0, 0)).threshold(0), 8 * mib);
         assert_eq!(
-            arguments(10 * mib + 5, 4 * mib + 7, (0, 0)).threshold(0),
+            limit_arguments(10 * mib, 4 * mib, (0, 0)).threshold(0),
             6 * mib
         );
-        assert_eq!(arguments(0, 0, (80, 20)).threshold(1000), 600);
+        assert_eq!(
+            limit_arguments(10 * mib + 5, 4 * mib + 7, (0, 0)).threshold(0),
+            6 * mib
+        );
+        assert_eq!(limit_arguments(0, 0, (80, 20)).threshold(1000), 600);
     }
 
     #[test]
     fn refusal_is_retryable_until_memory_is_freed() {
         let memory = MemoryBudget::new(1000);
-        let arguments = arguments(0, 0, (80, 20));
+        let arguments = limit_arguments(0, 0, (80, 20));
         let mut held = memory.reserve(601).unwrap();
-        let refusal = admit(&arguments, &memory, 600).unwrap_err();
+        let refusal = admit_batch(&arguments, &memory, 600).unwrap_err();
         let retry_after = Duration::from_secs(2);
         assert_eq!(refusal.kind, RefusalKind::Unavailable { retry_after });
         held.shrink_to(600);
-        assert_eq!(admit(&arguments, &memory, 600), Ok(()));
+        assert_eq!(admit_batch(&arguments, &memory, 600), Ok(()));
     }
 
     #[test]
     fn oversized_batch_is_refused_permanently() {
         let memory = MemoryBudget::new(1000);
-        let arguments = arguments(0, 0, (80, 20));
+        let arguments = limit_arguments(0, 0, (80, 20));
         let _held = memory.reserve(601).unwrap();
-        let refusal = admit(&arguments, &memory, 601).unwrap_err();
+        let refusal = admit_batch(&arguments, &memory, 601).unwrap_err();
         assert_eq!(refusal.kind, RefusalKind::TooLarge);
         assert!(!refusal.is_retryable());
     }

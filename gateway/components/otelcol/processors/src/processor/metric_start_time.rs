@@ -162,8 +162,9 @@ impl Component {
     }
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let starts = self.tenants.of(&batch.context.tenant);
-        let (strategy, name) = (self.strategy, self.name.clone());
+        let starts = self.tenants.for_tenant(&batch.context.tenant);
+        let strategy = self.strategy;
+        let name = self.name.clone();
         let limit = SeriesLimit::new(&self.ctx, &batch);
         // No rollback is needed if the request is refused: a retry gets the same start times.
         let converted = convert(&self.ctx, &batch, move |body| {
@@ -171,7 +172,7 @@ impl Component {
                 StartTimeStrategy::TrueResetPoint => StartTimePolicy::AtFirst,
                 StartTimeStrategy::SubtractInitialPoint => StartTimePolicy::BehindFirst,
                 StartTimeStrategy::StartTimeMetric => {
-                    StartTimePolicy::At(stated(&body, &name).unwrap_or(*BEGUN))
+                    StartTimePolicy::At(reported_start_time(&body, &name).unwrap_or(*BEGUN))
                 }
             };
             let mut series = starts.lock();
@@ -185,7 +186,7 @@ impl Component {
 }
 
 /// Reads the sender's start time from a metric in the request, as Unix time in nanoseconds.
-fn stated(body: &[u8], name: &Regex) -> Option<u64> {
+fn reported_start_time(body: &[u8], name: &Regex) -> Option<u64> {
     let scopes = resources(body).flat_map(Resource::scopes);
     let mut metrics = scopes.flat_map(Scope::entries).map(Metric::new);
     let metric = metrics.find(|metric| name.is_match(metric.name()))?;

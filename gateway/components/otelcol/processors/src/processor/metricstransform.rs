@@ -137,6 +137,7 @@ impl MetricsTransformer {
         let ratio = decoded_bytes.div_ceil(body.len().max(1)) + 1;
         let mut charge = |encoded: usize| meter.charge(encoded.saturating_mul(ratio)).then_some(());
         charge(body.len())?;
+
         let mut request = ExportMetricsServiceRequest::decode(body).ok()?;
         let mut groups = Vec::new();
         for entry in &mut request.resource_metrics {
@@ -146,6 +147,7 @@ impl MetricsTransformer {
                     if metrics.is_empty() {
                         continue;
                     }
+
                     let mut resource = entry.resource.clone().unwrap_or_default();
                     for (key, value) in &rule.block.group_resource_labels {
                         set_label(&mut resource.attributes, key, value);
@@ -167,6 +169,7 @@ impl MetricsTransformer {
                 .scope_metrics
                 .retain(|scope| !scope.metrics.is_empty());
         }
+
         request
             .resource_metrics
             .retain(|entry| !entry.scope_metrics.is_empty());

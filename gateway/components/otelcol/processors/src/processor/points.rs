@@ -61,7 +61,8 @@ pub(super) fn shown(body: &[u8]) -> String {
             let Some(number_data_point::Value::AsInt(value)) = point.value else {
                 panic!("{point:?}");
             };
-            let (name, attributes) = (&metric.name, attributes.join(","));
+            let name = &metric.name;
+            let attributes = attributes.join(",");
             let time = point.time_unix_nano;
             points.push(format!("{name}{{{attributes}}}={plus}{value}@{time}"));
         }

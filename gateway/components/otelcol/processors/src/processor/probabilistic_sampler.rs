@@ -176,7 +176,8 @@ impl Processor for ProbabilisticSampler {
         ctx: &ComponentContext,
         effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
-        let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
+        let signal = batch.payload.otlp()?.signal();
+        let items = batch.items();
         if signal == Signal::Metrics {
             let message = "metrics cannot be sampled; route them around the probabilistic_sampler";
             return Err(Refusal::invalid("not_sampled", message));

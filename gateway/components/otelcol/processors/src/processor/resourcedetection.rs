@@ -155,8 +155,8 @@ impl Arguments {
         let why = "contains openshift, which detects nothing because the OpenShift API is not \
              supported; set the attributes in OTEL_RESOURCE_ATTRIBUTES and use the env \
              detector";
-        let is_asked = self.detectors.contains(&ResourceDetector::Openshift);
-        is_asked.then_some(("detectors", why))
+        let is_requested = self.detectors.contains(&ResourceDetector::Openshift);
+        is_requested.then_some(("detectors", why))
     }
 }
 

@@ -48,7 +48,7 @@ impl<S> Default for TenantStates<S> {
 }
 
 impl<S: ExpiringState> TenantStates<S> {
-    pub(super) fn of(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
+    pub(super) fn for_tenant(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
         let mut tenants = self.0.lock();
         match tenants.get(tenant) {
             Some(state) => state.series.clone(),

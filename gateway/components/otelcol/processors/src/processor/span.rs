@@ -285,7 +285,7 @@ impl SpanEditor {
         if !name.is_empty() && !self.rules.is_empty() {
             message.attributes(|list| {
                 for rule in &self.rules {
-                    let Some(left) = extract(rule, &name, |key, text| {
+                    let Some(left) = extract_attributes(rule, &name, |key, text| {
                         list.set(key, Encoded::from(text));
                     }) else {
                         continue;
@@ -299,9 +299,11 @@ impl SpanEditor {
                 }
             });
         }
+
         if name != span.name() {
             message.set_text(NAME, name);
         }
+
         let status = Fields::new(message.bytes()).filter(|field| field.number == STATUS);
         let status = status.last().and_then(|field| field.value.bytes());
         if let Some(new) = &self.status
@@ -333,13 +335,14 @@ impl SpanEditor {
 
 /// If `pattern` matches, passes each named group to `take` and returns the name with `{key}`
 /// placeholders.
-fn extract<'p>(
+fn extract_attributes<'p>(
     pattern: &'p Regex,
     name: &str,
     mut take: impl FnMut(&'p str, &str),
 ) -> Option<String> {
     let captures = pattern.captures(name)?;
-    let (mut left, mut end) = (String::new(), 0);
+    let mut left = String::new();
+    let mut end = 0;
     for (group, key) in pattern.capture_names().enumerate() {
         let (Some(found), Some(key)) = (captures.get(group), key.map(syntax::pattern::group_name))
         else {
@@ -367,13 +370,13 @@ mod tests {
 
     use super::*;
 
-    fn arguments(text: &str) -> Result<Arguments, String> {
+    fn decode_arguments(text: &str) -> Result<Arguments, String> {
         decode(&format!("{text}\noutput {{ }}"))
     }
 
     /// Returns the span after processing.
-    fn changed(text: &str, span: &Value) -> Value {
-        let editor = SpanEditor::compile(arguments(text).unwrap()).unwrap();
+    fn process_span(text: &str, span: &Value) -> Value {
+        let editor = SpanEditor::compile(decode_arguments(text).unwrap()).unwrap();
         let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Traces, request.as_bytes(), &Budget::default());
@@ -384,7 +387,7 @@ mod tests {
         value["resourceSpans"][0]["scopeSpans"][0]["spans"][0].clone()
     }
 
-    fn text(key: &str, value: &str) -> Value {
+    fn text_attribute(key: &str, value: &str) -> Value {
         json!({"key": key, "value": {"stringValue": value}})
     }
 
@@ -392,14 +395,14 @@ mod tests {
     fn name_is_built_from_attributes() {
         let block = "name {\n from_attributes = [\"db\", \"n\", \"b\"]\n separator = \"::\"\n}";
         let attributes = json!([
-            text("db", "users"),
+            text_attribute("db", "users"),
             {"key": "n", "value": {"doubleValue": 1.5}},
             {"key": "b", "value": {"boolValue": true}}
         ]);
         let span = json!({"name": "old", "attributes": attributes});
-        assert_eq!(changed(block, &span)["name"], "users::1.5::true");
-        let span = json!({"name": "old", "attributes": [text("db", "users")]});
-        assert_eq!(changed(block, &span)["name"], "old");
+        assert_eq!(process_span(block, &span)["name"], "users::1.5::true");
+        let span = json!({"name": "old", "attributes": [text_attribute("db", "users")]});
+        assert_eq!(process_span(block, &span)["name"], "old");
     }
 
     #[test]
@@ -419,11 +422,14 @@ mod tests {
             ),
             ("keep_original_name = true", "/api/v1/document/12/update", 3),
         ] {
-            let span = changed(&block(more), &span);
+            let span = process_span(&block(more), &span);
             assert_eq!(span["name"], name, "{more}");
             let attributes = span["attributes"].as_array().unwrap();
             assert_eq!(attributes.len(), keys, "{more}");
-            assert_eq!(attributes[..2], [text("id", "12"), text("what", "update")]);
+            assert_eq!(
+                attributes[..2],
+                [text_attribute("id", "12"), text_attribute("what", "update")]
+            );
         }
     }
 
@@ -432,10 +438,10 @@ mod tests {
         let block = "include {\n match_type = \"strict\"\n span_names = [\"a\"]\n}\n\
             status {\n code = \"Error\"\n description = \"broken\"\n}";
         let status = json!({"message": "broken", "code": 2});
-        assert_eq!(changed(block, &json!({"name": "a"}))["status"], status);
+        assert_eq!(process_span(block, &json!({"name": "a"}))["status"], status);
         let other = json!({"name": "b", "status": {"code": 1}});
-        assert_eq!(changed(block, &other)["status"]["code"], 1);
-        let reset = changed("status { code = \"Unset\" }", &other);
+        assert_eq!(process_span(block, &other)["status"]["code"], 1);
+        let reset = process_span("status { code = \"Unset\" }", &other);
         assert_eq!(reset["status"]["code"].as_i64().unwrap_or_default(), 0);
     }
 
@@ -451,7 +457,7 @@ mod tests {
             ("status { code = \"Fine\" }", "Fine"),
             ("name {\n to_attributes { rules = [\"(\"] }\n}", "rules"),
         ] {
-            let error = arguments(text).unwrap_err();
+            let error = decode_arguments(text).unwrap_err();
             assert!(error.contains(words), "{words}: {error}");
         }
     }

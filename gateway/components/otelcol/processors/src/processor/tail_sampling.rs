@@ -288,7 +288,7 @@ impl graph::Component for Component {
                 .as_ref()
                 .map_or(0, Sharing::failover_items)
         };
-        SpanTransfer::run_beside(self.common.transfer.as_ref(), failovers, workers).await
+        SpanTransfer::run_alongside(self.common.transfer.as_ref(), failovers, workers).await
     }
 }
 

@@ -62,7 +62,7 @@ impl RejectionThreshold {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let digits = u32::try_from(text.len()).ok()?;
         let left = DIGITS.checked_sub(digits).filter(|_| digits > 0)?;
-        hexadecimal(text).map(|value| Self(value << (4 * left)))
+        parse_hex(text).map(|value| Self(value << (4 * left)))
     }
 
     /// Formats the threshold. The result is empty if it keeps nothing.
@@ -120,7 +120,7 @@ impl Randomness {
     /// Parses randomness from an attribute or trace state.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let is_whole = text.len() == DIGITS as usize;
-        hexadecimal(text).filter(|_| is_whole).map(Self)
+        parse_hex(text).filter(|_| is_whole).map(Self)
     }
 
     /// Formats the value in hexadecimal.
@@ -135,7 +135,7 @@ fn leading_zeros(fraction: f64) -> u32 {
     BIAS.saturating_sub((fraction.to_bits() >> 52) as u32)
 }
 
-fn hexadecimal(text: &str) -> Option<u64> {
+fn parse_hex(text: &str) -> Option<u64> {
     let is_hexadecimal = text.bytes().all(|byte| byte.is_ascii_hexdigit());
     u64::from_str_radix(text, 16)
         .ok()

@@ -36,8 +36,8 @@ use engine::{
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
     statements::{
-        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client, explain, pattern,
-        report_failures, sentence,
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, join_errors,
+        locate_errors, pattern, report_failures,
     },
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, StatementError, StatementSequence};
@@ -120,13 +120,14 @@ impl<const SIGNAL: usize> StatementBlock<SIGNAL> {
             ("conditions", &self.conditions),
         ];
         let compiled = self.compile(ErrorMode::Ignore).map(drop);
-        compiled.map_err(|wrong| explain(&wrong, &lists))
+        compiled.map_err(|errors| locate_errors(&errors, &lists))
     }
 
     fn compile(&self, mode: ErrorMode) -> Result<StatementSequence, Vec<StatementError>> {
         let level = self.context.map(ContextLevel::from);
         let mode = self.error_mode.unwrap_or(mode).into();
-        let (statements, conditions) = (&self.statements, &self.conditions);
+        let statements = &self.statements;
+        let conditions = &self.conditions;
         match Signal::ALL.get(SIGNAL) {
             Some(&signal) => {
                 StatementSequence::new(signal, level, statements, conditions, mode, pattern)
@@ -148,7 +149,7 @@ impl PlainStatements {
     fn check(&self) -> Result<(), Invalid> {
         for (signal, name, list) in self.lists() {
             let compiled = compile_plain(signal, list, ErrorMode::Ignore);
-            compiled.map_err(|wrong| explain(&wrong, &[(name, list)]))?;
+            compiled.map_err(|errors| locate_errors(&errors, &[(name, list)]))?;
         }
         Ok(())
     }
@@ -195,7 +196,7 @@ impl Processor for TransformProcessor {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let program =
-            TransformProgram::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
+            TransformProgram::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         Ok(Self {
             program: Arc::new(program),
         })
@@ -214,11 +215,12 @@ impl Processor for TransformProcessor {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let signal = batch.signal();
-        if self.program.of(signal).next().is_none() {
+        if self.program.statements_for(signal).next().is_none() {
             return Ok(());
         }
         let (layout, body) = request(batch)?;
-        let (program, client) = (self.program.clone(), client(&batch.context));
+        let program = self.program.clone();
+        let client = client_info(&batch.context);
         let mut memory = ctx.working_memory(batch);
         let edits_only_resources = self.program.edits_only_resources(signal);
         let cost = if edits_only_resources {
@@ -300,13 +302,16 @@ impl TransformProgram {
         })
     }
 
-    fn of(&self, signal: BatchSignal) -> impl Iterator<Item = &StatementSequence> {
-        let groups = self.groups.iter().filter(move |(of, _)| *of == signal);
+    fn statements_for(&self, signal: BatchSignal) -> impl Iterator<Item = &StatementSequence> {
+        let groups = self
+            .groups
+            .iter()
+            .filter(move |(group_signal, _)| *group_signal == signal);
         groups.map(|(_, statements)| statements)
     }
 
     fn edits_only_resources(&self, signal: BatchSignal) -> bool {
-        self.of(signal)
+        self.statements_for(signal)
             .all(|statements| statements.level() == ContextLevel::Resource)
     }
 
@@ -319,7 +324,7 @@ impl TransformProgram {
         meter: &mut dyn MemoryMeter,
     ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
-        for statements in self.of(signal.into()) {
+        for statements in self.statements_for(signal.into()) {
             let body = changed.as_deref().unwrap_or(body);
             let mut note = |text: &str, failure: &EvalError| {
                 if *failure == EvalError::UNPARSED {

@@ -305,7 +305,7 @@ impl FaroService {
             header: "X-Scope-OrgID".to_owned(),
         };
         let tenant = arguments.server.include_metadata.then_some(&tenant);
-        let entrance = |signal, outputs| PushIngest::new(ctx, signal, http, tenant, outputs);
+        let push_ingest = |signal, outputs| PushIngest::new(ctx, signal, http, tenant, outputs);
         let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).of(ctx);
         let RateLimiting {
             burst_size,
@@ -313,13 +313,14 @@ impl FaroService {
             rate,
             strategy,
         } = arguments.server.rate_limiting;
+
         Ok(Self {
             cors: arguments.server.cors()?,
-            logs: entrance(Signal::Logs, loki::fanout(logs).of(ctx))?,
+            logs: push_ingest(Signal::Logs, loki::fanout(logs).of(ctx))?,
             traces: if traces.is_empty() {
                 None
             } else {
-                Some(entrance(Signal::Traces, spans)?)
+                Some(push_ingest(Signal::Traces, spans)?)
             },
             has_logs: !logs.is_empty(),
             maps: SourceMapStore::new(&arguments.sourcemaps)?,
@@ -392,39 +393,49 @@ impl FaroService {
     /// Ingests a request. Returns false if its application is rate limited.
     async fn ingest(&self, head: &Parts, body: Incoming) -> Result<bool, Refusal> {
         let mut sender = self.logs.identify(head).await?;
-        let (tenant, headers) = (sender.tenant.clone(), &head.headers);
+        let tenant = sender.tenant.clone();
+        let headers = &head.headers;
         let refused = |refusal| self.logs.refused(&tenant, refusal);
+
         let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
             0 => u64::MAX,
             bytes => bytes,
         };
         let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
-        let (body, mut share) = read.map_err(refused)?;
-        share.reserve(parsed_size(&body)).map_err(refused)?;
+        let (body, mut reservation) = read.map_err(refused)?;
+        reservation.reserve(parsed_size(&body)).map_err(refused)?;
         let body = protos::lenient::repair_json(&body);
         if let std::borrow::Cow::Owned(copy) = &body {
-            share.reserve(2 * copy.len() as u64).map_err(refused)?;
+            reservation
+                .reserve(2 * copy.len() as u64)
+                .map_err(refused)?;
         }
-        let payload: FaroPayload<'_> = parse(&body).map_err(refused)?;
+        let payload: FaroPayload<'_> = parse_payload(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
         }
-        let (lines, invalid_lines) = self.lines(&payload, &mut share).await.map_err(refused)?;
+
+        let (lines, invalid_lines) = self
+            .lines(&payload, &mut reservation)
+            .await
+            .map_err(refused)?;
         let spans = payload.traces.filter(|_| self.traces.is_some());
-        let spans = spans.map(|spans| spans_of(spans, &mut share));
+        let spans = spans.map(|spans| spans_of(spans, &mut reservation));
         let (spans, invalid_spans) = match spans.transpose() {
             Ok(spans) => spans.unwrap_or_default(),
             Err(refusal) if refusal.reason == MALFORMED && lines.entries() > 0 => (None, 1),
             Err(refusal) => return Err(refused(refusal)),
         };
-        let reservation = share.keep();
+
+        let reservation = reservation.keep();
         let context = BatchContext {
             tenant: tenant.clone(),
             reservation,
             ..BatchContext::default()
         };
         if let (Some(traces), Some(spans)) = (&self.traces, spans) {
-            let (context, payload) = (context.clone(), batch::Payload::Otlp(spans));
+            let context = context.clone();
+            let payload = batch::Payload::Otlp(spans);
             traces.submit(&sender, Batch { context, payload }).await?;
             sender.continues_request = true;
         }
@@ -436,10 +447,12 @@ impl FaroService {
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
+
         self.logs.rejected(&tenant, MALFORMED, invalid_lines);
         if let Some(traces) = &self.traces {
             traces.rejected(&tenant, MALFORMED, invalid_spans);
         }
+
         self.counters.logs.inc_by(payload.logs.len() as u64);
         self.counters
             .exceptions
@@ -482,10 +495,12 @@ impl FaroService {
     async fn lines(
         &self,
         payload: &FaroPayload<'_>,
-        share: &mut RequestReservation,
+        reservation: &mut RequestReservation,
     ) -> Result<(LokiPayload, u64), Refusal> {
-        let (meta, since) = (payload.meta.pairs(), Instant::now());
-        let mut lines = LabeledLines::new(&self.arguments, &meta, share);
+        let meta = payload.meta.pairs();
+        let since = Instant::now();
+        let mut lines = LabeledLines::new(&self.arguments, &meta, reservation);
+
         for item in &payload.logs {
             if let Some(log) = lines.parse::<FaroLog>(item) {
                 lines.add(log.pairs())?;
@@ -511,6 +526,7 @@ impl FaroService {
                 lines.add(event.pairs())?;
             }
         }
+
         match lines.first_error {
             Some(error) if lines.entries.is_empty() && payload.traces.is_none() => Err(error),
             _ => Ok((LokiPayload::gather(lines.entries), lines.invalid)),
@@ -525,33 +541,35 @@ fn too_many() -> HttpResponse {
 /// The ledger reason for data that cannot be parsed.
 const MALFORMED: &str = "malformed";
 
-fn malformed(error: &serde_json::Error) -> Refusal {
+fn malformed_refusal(error: &serde_json::Error) -> Refusal {
     Refusal::invalid(MALFORMED, error.to_string())
 }
 
-fn parse(body: &str) -> Result<FaroPayload<'_>, Refusal> {
-    serde_json::from_str(body).map_err(|error| malformed(&error))
+fn parse_payload(body: &str) -> Result<FaroPayload<'_>, Refusal> {
+    serde_json::from_str(body).map_err(|error| malformed_refusal(&error))
 }
 
 fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
-    let read = payload::told(&mut serde_json::Deserializer::from_str(item.get()));
-    read.map_err(|error| malformed(&error))
+    let read = payload::without_nulls(&mut serde_json::Deserializer::from_str(item.get()));
+    read.map_err(|error| malformed_refusal(&error))
 }
 
 /// Returns the valid spans of a request, if there are any, and the number of invalid ones.
 fn spans_of(
     traces: &RawValue,
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<(Option<OtlpPayload>, u64), Refusal> {
-    let (signal, budget) = (protos::Signal::Traces, Budget::default());
+    let signal = protos::Signal::Traces;
+    let budget = Budget::default();
     let invalid = |why: String| Refusal::invalid(MALFORMED, why);
     let json = traces.get().as_bytes();
-    let protos::Translated { body, dropped, .. } = share.translate(json.len(), |budget| {
+    let protos::Translated { body, dropped, .. } = reservation.translate(json.len(), |budget| {
         Ok(protos::json::translate(signal, json, budget)?)
     })?;
     let accepted = protos::accept(signal, &body, &budget);
     let accepted = accepted.map_err(|error| invalid(error.to_string()))?;
-    let (items, body) = (accepted.counts.items, accepted.body.unwrap_or(body));
+    let items = accepted.counts.items;
+    let body = accepted.body.unwrap_or(body);
     let spans = (items > 0).then(|| OtlpPayload::plain(signal, items, body.into()));
     Ok((spans, dropped + accepted.rejected))
 }
@@ -572,12 +590,12 @@ impl<'a> LabeledLines<'a> {
     fn new(
         arguments: &'a Arguments,
         meta: &'a OrderedPairs,
-        share: &'a mut RequestReservation,
+        reservation: &'a mut RequestReservation,
     ) -> Self {
         Self {
             arguments,
             meta,
-            share,
+            share: reservation,
             now: now(),
             entries: Vec::new(),
             bytes: 0,
@@ -607,11 +625,13 @@ impl<'a> LabeledLines<'a> {
                 logfmt::line(texts.iter().map(|(name, text)| (*name, text.as_str())))
             }
         };
+
         self.bytes += line.len();
         if self.bytes > LINES_BYTES_MAX {
             let why = format!("the request's log lines would exceed {LINES_BYTES_MAX} bytes");
             return Err(Refusal::invalid("too_large", why));
         }
+
         let labels = self
             .arguments
             .extra_log_labels
@@ -624,6 +644,7 @@ impl<'a> LabeledLines<'a> {
                 };
                 Some((name.clone(), value))
             });
+
         let entry = LokiEntry {
             timestamp_nanoseconds: self.now,
             line,

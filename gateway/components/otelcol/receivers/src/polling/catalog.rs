@@ -67,7 +67,8 @@ impl MetricCatalog {
 
     fn add_row(&mut self, row: &'static str) -> Option<()> {
         let mut cells = row.split('|').map(str::trim);
-        let (name, is_enabled) = (cells.next()?.to_owned(), cells.next()? == "on");
+        let name = cells.next()?.to_owned();
+        let is_enabled = cells.next()? == "on";
         let (number, kind) = match cells.next()? {
             "attribute" => {
                 self.attributes.insert(name, is_enabled);
@@ -75,6 +76,7 @@ impl MetricCatalog {
             }
             both => both.split_once(' ')?,
         };
+
         let metric = self.metrics.len();
         self.add(MetricDefinition {
             name,
@@ -89,6 +91,7 @@ impl MetricCatalog {
             unit: cells.next()?,
             description: cells.next()?,
         });
+
         if let Some(group) = cells.next() {
             for field in cells.next()?.split(' ') {
                 let mut parts = field.split('@');
@@ -118,7 +121,7 @@ impl MetricCatalog {
         attributes: &BTreeMap<String, bool>,
     ) -> Result<(), CatalogError> {
         for (name, is_enabled) in metrics {
-            match lookup("metrics", &self.indexes, name) {
+            match lookup_name("metrics", &self.indexes, name) {
                 Ok(index) => self.metrics[index].is_enabled = *is_enabled,
                 Err(error) if *is_enabled => return Err(error),
                 // Collector configurations often disable deprecated metrics.
@@ -126,7 +129,7 @@ impl MetricCatalog {
             }
         }
         for (name, is_enabled) in attributes {
-            lookup("resource_attributes", &self.attributes, name)?;
+            lookup_name("resource_attributes", &self.attributes, name)?;
             self.attributes.insert(name.clone(), *is_enabled);
         }
         Ok(())
@@ -151,7 +154,7 @@ impl MetricCatalog {
     }
 }
 
-fn lookup<T: Copy>(
+fn lookup_name<T: Copy>(
     argument: &'static str,
     known: &BTreeMap<String, T>,
     name: &str,

@@ -5,7 +5,7 @@ use protos::otlp::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_val
 /// Dashboards and filters select on the Collector's scope names.
 const SCOPE_PREFIX: &str = "github.com/open-telemetry/opentelemetry-collector-contrib/receiver/";
 
-pub(crate) fn scope(name: &str) -> InstrumentationScope {
+pub(crate) fn named_scope(name: &str) -> InstrumentationScope {
     InstrumentationScope {
         name: format!("{SCOPE_PREFIX}{name}"),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -13,7 +13,7 @@ pub(crate) fn scope(name: &str) -> InstrumentationScope {
     }
 }
 
-pub(crate) fn attribute(key: &str, value: Option<Value>) -> KeyValue {
+pub(crate) fn optional_attribute(key: &str, value: Option<Value>) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue { value }),
@@ -22,9 +22,9 @@ pub(crate) fn attribute(key: &str, value: Option<Value>) -> KeyValue {
 }
 
 pub(crate) fn string_attribute(key: &str, value: &str) -> KeyValue {
-    attribute(key, Some(Value::StringValue(value.to_owned())))
+    optional_attribute(key, Some(Value::StringValue(value.to_owned())))
 }
 
 pub(crate) fn int_attribute(key: &str, value: i64) -> KeyValue {
-    attribute(key, Some(Value::IntValue(value)))
+    optional_attribute(key, Some(Value::IntValue(value)))
 }

@@ -212,6 +212,7 @@ impl ScrapedResource {
                     ..NumberDataPoint::default()
                 });
         }
+
         let definitions = &self.catalog.metrics;
         let metrics = by_metric
             .into_iter()
@@ -222,7 +223,7 @@ impl ScrapedResource {
                 ..Resource::default()
             }),
             scope_metrics: vec![ScopeMetrics {
-                scope: Some(otlp::scope(&format!("{scope}{}", self.scope_suffix))),
+                scope: Some(otlp::named_scope(&format!("{scope}{}", self.scope_suffix))),
                 metrics: metrics.collect(),
                 ..ScopeMetrics::default()
             }],

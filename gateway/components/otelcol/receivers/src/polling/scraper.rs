@@ -174,7 +174,10 @@ impl<S: PodScraper> ScrapingReceiver<S> {
         ctx: ComponentContext,
     ) -> Result<Self, ComponentError> {
         let receiver = Self::new(arguments, S::for_pod, ctx)?;
-        let outputs = output.outputs(&receiver.ctx).of(Signal::Metrics).clone();
+        let outputs = output
+            .outputs(&receiver.ctx)
+            .for_signal(Signal::Metrics)
+            .clone();
         Ok(Self {
             outputs,
             pod_attributes,
@@ -189,10 +192,15 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
         build: impl FnOnce(S::Arguments) -> Result<S, ComponentError>,
         ctx: ComponentContext,
     ) -> Result<Self, ComponentError> {
-        let (arguments, ownership) = (S::scrape_arguments(&all).clone(), S::ownership(&all));
+        let arguments = S::scrape_arguments(&all).clone();
+        let ownership = S::ownership(&all);
         let scraper = build(all)?;
         let catalog = arguments.catalog(&scraper)?;
-        let outputs = arguments.output.outputs(&ctx).of(Signal::Metrics).clone();
+        let outputs = arguments
+            .output
+            .outputs(&ctx)
+            .for_signal(Signal::Metrics)
+            .clone();
         Ok(Self {
             scraper,
             arguments,
@@ -214,10 +222,12 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             Duration::ZERO => period,
             limit => limit,
         };
+
         sleep(self.arguments.initial_delay).await;
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut state, failures) = (S::State::default(), RateLimitedLog::default());
+        let mut state = S::State::default();
+        let failures = RateLimitedLog::default();
         loop {
             ticks.tick().await;
             let mut scrape = Scrape::new(self.catalog.clone(), limit);
@@ -228,9 +238,10 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
                     resource.set(key, value);
                 }
             }
+
             let mut errors = scrape.errors;
             errors.extend(result.err());
-            for payload in encode(scrape.resources, S::SCOPE, start) {
+            for payload in encode_batches(scrape.resources, S::SCOPE, start) {
                 let batch = Batch {
                     context: BatchContext::default(),
                     payload,
@@ -239,6 +250,7 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
                     errors.push(ScrapeError::Refused(refusal).into());
                 }
             }
+
             if let Some(error) = errors.first()
                 && let Some(count) = failures.count("scrape", Instant::now())
             {
@@ -257,15 +269,17 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
 }
 
 /// Encodes one batch at a time, so that a large scrape is never in memory as OTLP all at once.
-fn encode(
+fn encode_batches(
     mut resources: Vec<ScrapedResource>,
     scope: &'static str,
     start: u64,
 ) -> impl Iterator<Item = Payload> + Send {
     resources.retain(|resource| resource.point_count() > 0);
-    let (mut resources, time) = (resources.into_iter(), clock::nanoseconds());
+    let mut resources = resources.into_iter();
+    let time = clock::nanoseconds();
     std::iter::from_fn(move || {
-        let (mut body, mut points) = (Vec::<u8>::new(), 0);
+        let mut body = Vec::<u8>::new();
+        let mut points = 0;
         while body.len() < BATCH_BYTES
             && let Some(resource) = resources.next()
         {
@@ -287,9 +301,9 @@ mod tests {
         let catalog = Arc::new(MetricCatalog::parse("up | on | int gauge | 1 | Up.").unwrap());
         let mut resource =
             ScrapedResource::new(&catalog, &[("id", "x".repeat(BATCH_BYTES / 2).as_str())]);
-        assert_eq!(encode(vec![resource.clone()], "test", 0).count(), 0);
+        assert_eq!(encode_batches(vec![resource.clone()], "test", 0).count(), 0);
         resource.record("up", 1_i64, &[]);
-        let sizes: Vec<_> = encode(vec![resource; 5], "test", 0)
+        let sizes: Vec<_> = encode_batches(vec![resource; 5], "test", 0)
             .map(|payload| payload.items())
             .collect();
         assert_eq!(sizes, [2, 2, 1]);

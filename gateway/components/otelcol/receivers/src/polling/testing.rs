@@ -10,7 +10,7 @@ use protos::otlp::{
 use crate::polling::{scrape::Scrape, scraper::MetricsScraper};
 
 /// Builds a scraper and an empty scrape from the body of its block.
-pub(crate) fn build<S: MetricsScraper>(body: &str) -> Result<(S, Scrape), String> {
+pub(crate) fn build_scraper<S: MetricsScraper>(body: &str) -> Result<(S, Scrape), String> {
     let all: S::Arguments = support::testing::decode(&format!("{body}\noutput {{ }}"))?;
     let arguments = S::scrape_arguments(&all).clone();
     let scraper = S::new(all).map_err(|error| error.to_string())?;
@@ -21,13 +21,13 @@ pub(crate) fn build<S: MetricsScraper>(body: &str) -> Result<(S, Scrape), String
 }
 
 pub(crate) async fn scrape_once<S: MetricsScraper>(body: &str) -> Result<String, String> {
-    let (scraper, mut scrape) = build::<S>(body)?;
+    let (scraper, mut scrape) = build_scraper::<S>(body)?;
     let result = scraper.scrape(&mut S::State::default(), &mut scrape).await;
     result.map_err(|error| error.to_string())?;
-    Ok(print(scrape))
+    Ok(format_scrape(scrape))
 }
 
-pub(crate) fn print(scrape: Scrape) -> String {
+pub(crate) fn format_scrape(scrape: Scrape) -> String {
     let mut lines: Vec<_> = scrape
         .errors
         .iter()

@@ -106,7 +106,7 @@ impl RequestAdmission {
     /// lost. The Collector does not serve such a signal either.
     pub(super) fn refuse_unrouted(&self, signal: impl Into<Signal>) -> Option<String> {
         let signal: Signal = signal.into();
-        self.outputs.of(signal).is_empty().then(|| {
+        self.outputs.for_signal(signal).is_empty().then(|| {
             let nobody = Tenant::default();
             self.intake.refused(signal, &nobody, "no_consumer", 1);
             format!("{signal} are not accepted: the receiver's output has no consumer of {signal}")
@@ -128,7 +128,8 @@ impl RequestAdmission {
         consumer: &dyn Consumer,
         arrival: IncomingRequest,
     ) -> Result<AcceptedBatch, Refusal> {
-        let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
+        let signal = arrival.signal;
+        let tenant = arrival.sender.tenant.clone();
         let sender = arrival.sender.clone();
         let (batch, rejected) = arrival
             .into_batch()
@@ -178,11 +179,13 @@ impl IncomingRequest {
             plain_max,
             mut share,
         } = self;
+
         let codec = codec.recognise(&body);
         let inflated = codec
             .inflate(&body, plain_max, &mut |bytes| share.try_grow(bytes))
             .map_err(|error| share.undo(&error))?;
         let mut plain = inflated.bytes;
+
         let translated = match form {
             BodyFormat::Protobuf if codec == Codec::Zstd && columns::is_columnar(&plain) => {
                 let restored =
@@ -200,7 +203,9 @@ impl IncomingRequest {
                 Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
             }
         };
-        let (is_translated, mut rejected) = (translated.is_some(), None);
+
+        let is_translated = translated.is_some();
+        let mut rejected = None;
         if let Some(translated) = translated {
             let reason = translated.reason.filter(|_| translated.dropped > 0);
             rejected = reason.map(|reason| (translated.dropped, reason.to_string()));
@@ -209,6 +214,7 @@ impl IncomingRequest {
                 return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
             }
         }
+
         // The limits follow the translated size, which can be much larger than the original.
         let budget = Budget::for_bodies(plain.len() as u64);
         let (counts, rewritten) = match signal.otlp() {
@@ -223,21 +229,24 @@ impl IncomingRequest {
             }
             None => accept_profiles(&plain, &budget, plain_max, &mut share)?,
         };
+
         let items = counts.items;
         if items == 0 {
             // This is reported as a partial success too, because some clients retry errors
             // indefinitely.
             return Ok((None, rejected));
         }
+
         let is_changed = is_translated || rewritten.is_some();
         if let Some(body) = rewritten {
             plain = body.into();
         }
         let plain_length = plain.len() as u64;
+
         // The compressed body is stored unchanged, unless some receivers could not read all of it.
-        let as_it_came = codec != Codec::Identity && !is_changed && inflated.is_usual;
-        let compressed = if as_it_came { body.len() as u64 } else { 0 };
-        let payload: Payload = if as_it_came {
+        let keeps_frame = codec != Codec::Identity && !is_changed && inflated.is_usual;
+        let compressed = if keeps_frame { body.len() as u64 } else { 0 };
+        let payload: Payload = if keeps_frame {
             let frame = OtlpFrame {
                 codec,
                 bytes: in_own_buffer(body),
@@ -260,6 +269,7 @@ impl IncomingRequest {
                 None => OtlpProfilesPayload::plain(items, plain).into(),
             }
         };
+
         let held = plain_length + compressed + index_bytes(&counts, plain_length);
         share.reserve(held.saturating_sub(share.bytes()))?;
         let context = BatchContext {

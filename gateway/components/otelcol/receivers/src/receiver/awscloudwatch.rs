@@ -100,7 +100,11 @@ impl graph::Component for Component {
             Duration::ZERO => 0,
             lookback => milliseconds_ago(lookback),
         };
-        let outputs = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
+        let outputs = arguments
+            .output
+            .outputs(&ctx)
+            .for_signal(Signal::Logs)
+            .clone();
         Ok(Self {
             arguments,
             logs,
@@ -210,7 +214,7 @@ impl Component {
         positions: &PositionStore<2>,
         overlap: &mut Option<PollOverlap>,
     ) -> Result<(), ComponentError> {
-        let position = positions.of(client.key(selection))?;
+        let position = positions.for_key(client.key(selection))?;
         let end = milliseconds_ago(
             self.logs
                 .delay
@@ -270,7 +274,7 @@ impl Component {
                 ingestion = overlap.newest_ingestion.min(polled_at);
             }
             if !page.events.is_empty() {
-                let payload = records::encode(client, &selection.group, page.events);
+                let payload = records::encode_events(client, &selection.group, page.events);
                 let attached = AttachedState {
                     notes: position.to([current.max(start).0, ingestion]),
                     reservation: context.reservation,

@@ -101,12 +101,12 @@ impl MetricsScraper for EcsTaskScraper {
         }
         let stats =
             parse_json(&stats.get(scrape.timeout).await?).context("invalid task statistics")?;
-        record(scrape, &task, &stats);
+        record_task(scrape, &task, &stats);
         Ok(())
     }
 }
 
-fn record(scrape: &mut Scrape, task: &Value, all_stats: &Value) {
+fn record_task(scrape: &mut Scrape, task: &Value, all_stats: &Value) {
     let mut total = ResourceUsage::default();
     for container in task.list("/Containers") {
         let resource = scrape.resource(&[]);
@@ -135,19 +135,20 @@ mod tests {
     use support::testing::mock_server;
 
     use super::*;
-    use crate::polling::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build_scraper, format_scrape};
 
     async fn scrape_url(url: &str) -> Result<String, ComponentError> {
-        let (_, mut scrape) = build::<EcsTaskScraper>("")?;
+        let (_, mut scrape) = build_scraper::<EcsTaskScraper>("")?;
         EcsTaskScraper::at(url)?
             .scrape(&mut (), &mut scrape)
             .await?;
-        Ok(print(scrape))
+        Ok(format_scrape(scrape))
     }
 
     #[tokio::test]
     async fn task_sums_its_running_containers() {
-        let (earlier, later) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:02Z");
+        let earlier = "2026-01-01T00:00:00Z";
+        let later = "2026-01-01T00:00:02Z";
         let task = json!({
             "TaskARN": "arn:aws:ecs:eu-west-1:123:task/shop/abc",
             "Limits": {"CPU": 2},
@@ -167,6 +168,7 @@ mod tests {
             "blkio_stats": {"io_service_bytes_recursive": [{"op": "read", "value": 5}]},
         });
         let stats = json!({"a": stats, "b": stats, "c": null});
+
         let address = mock_server(vec![(200, task.to_string()), (200, stats.to_string())]).await;
         let printed = scrape_url(&format!("http://{address}")).await.unwrap();
         assert_lines(

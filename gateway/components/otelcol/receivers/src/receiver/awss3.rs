@@ -153,9 +153,10 @@ impl Component {
 
     /// Identifies the replay to which a stored position belongs.
     fn replay_id(&self) -> u64 {
-        let (Range { start, end }, bucket) = (&self.range, &self.archive.arguments.s3_bucket);
+        let Range { start, end } = &self.range;
+        let bucket = &self.archive.arguments.s3_bucket;
         let signals = Signal::ALL.map(|signal| {
-            if self.outputs.of(signal).is_empty() {
+            if self.outputs.for_signal(signal).is_empty() {
                 "0"
             } else {
                 "1"
@@ -172,11 +173,13 @@ impl Component {
     }
 
     async fn replay(&self) -> Result<(), ComponentError> {
-        let (wal, id) = (self.ctx.services().wal(), self.replay_id());
+        let wal = self.ctx.services().wal();
+        let id = self.replay_id();
         let positions =
             PositionStore::open(wal, self.ctx.id(), ["partition", "object", "skipped"]).await?;
         positions.retain(|other, _| other == id);
-        let position = positions.of(id)?;
+        let position = positions.for_key(id)?;
+
         let mut second = position
             .get()
             .map_or(self.range.start, |[second, ..]| second);
@@ -186,6 +189,7 @@ impl Component {
         } else {
             1
         };
+
         // Local times repeat when daylight saving time ends.
         let mut visited = HashSet::new();
         while second < self.range.end {
@@ -203,6 +207,7 @@ impl Component {
             second += step - second % step;
             tokio::task::coop::consume_budget().await;
         }
+
         let health = match position.get() {
             None => Health::unhealthy(format!(
                 "found no objects in the time range, which starts at {:?}",
@@ -226,27 +231,30 @@ impl Component {
         position: &TargetPosition<3>,
     ) -> Result<(), DownloadError> {
         let budget = self.ctx.services().memory();
-        let keys = download::list(&self.archive, prefix, budget).await?;
+        let keys = download::list_keys(&self.archive, prefix, budget).await?;
         let [_, last, mut skipped] = position.get().unwrap_or_default();
         let (keys, seed) = skip_replayed(keys, last);
         for key in &keys {
             let name = key.strip_prefix(prefix).unwrap_or_default();
             let is_wanted = |signal: &Signal| {
-                name.starts_with(&format!("{signal}_")) && !self.outputs.of(*signal).is_empty()
+                name.starts_with(&format!("{signal}_"))
+                    && !self.outputs.for_signal(*signal).is_empty()
             };
             let Some(signal) = Signal::ALL.into_iter().find(is_wanted) else {
                 continue;
             };
+
             let object = xxh3_64_with_seed(key.as_bytes(), seed);
-            let error = match download::object(&self.archive, key, signal, budget).await {
+            let error = match download::fetch_object(&self.archive, key, signal, budget).await {
                 Ok((payload, reservation)) => {
                     let attached = AttachedState {
                         notes: position.to([second, object, skipped]),
                         reservation,
                         ..AttachedState::default()
                     };
-                    let output = SourceOutput::to(&self.ctx, self.outputs.of(signal).clone())
-                        .for_default_tenant();
+                    let output =
+                        SourceOutput::to(&self.ctx, self.outputs.for_signal(signal).clone())
+                            .for_default_tenant();
                     if output.forward(payload, attached).await.is_ok() {
                         continue;
                     }
@@ -255,6 +263,7 @@ impl Component {
                 Err(DownloadError::Permanent(error)) => error,
                 Err(error) => return Err(error),
             };
+
             tracing::error!(component = %self.ctx.id(), %key, "skipping an object: {error}");
             skipped += 1;
             position.set([second, object, skipped]);

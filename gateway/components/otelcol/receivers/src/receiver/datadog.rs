@@ -52,12 +52,12 @@ use self::intake::{IntakeBlock, IntakeForwarder};
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
 };
 
 /// The arguments of `otelcol.receiver.datadog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8126")]
@@ -255,6 +255,7 @@ impl RouteHandler for DatadogHandler {
                 ),
             });
         };
+
         // Tracers probe a path before they use it.
         if head.method == Method::GET || body.size_hint().exact() == Some(0) {
             return Ok(plain(StatusCode::BAD_REQUEST, "the request is empty\n"));
@@ -263,6 +264,7 @@ impl RouteHandler for DatadogHandler {
         if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
+
         let codec = self.ingest.codec(&head.headers)?;
         let form = self.form(*kind, head);
         Ok(
@@ -282,8 +284,14 @@ impl RouteHandler for DatadogHandler {
 impl DatadogHandler {
     /// Returns the `/info` document, from which tracers learn the supported endpoints.
     fn info(&self) -> String {
-        let is_open =
-            |kind: PayloadKind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
+        let is_open = |kind: PayloadKind| {
+            !self
+                .ingest
+                .admission
+                .outputs
+                .for_signal(kind.signal())
+                .is_empty()
+        };
         let paths = PATHS.iter().filter(|(_, kind, ..)| is_open(*kind));
         let paths: Vec<&str> = paths.map(|(path, ..)| *path).collect();
         let info = json!({
@@ -301,7 +309,8 @@ impl DatadogHandler {
     fn form(&self, kind: PayloadKind, head: &Parts) -> BodyFormat {
         match kind {
             PayloadKind::Traces(format) => {
-                let (tracer, trace_ids) = (tracer(head), self.trace_ids.clone());
+                let tracer = tracer_from_headers(head);
+                let trace_ids = self.trace_ids.clone();
                 BodyFormat::all_or_nothing(move |body, budget| {
                     datadog::traces(format, body, &tracer, &trace_ids, budget)
                 })
@@ -331,7 +340,7 @@ impl DatadogHandler {
     }
 }
 
-fn tracer(head: &Parts) -> Tracer {
+fn tracer_from_headers(head: &Parts) -> Tracer {
     let get = |name: &str| {
         let value = head.headers.get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or_default().to_owned()
@@ -348,10 +357,10 @@ fn tracer(head: &Parts) -> Tracer {
 fn text_response(status: StatusCode, text: impl Into<String>) -> HttpResponse {
     let text = text.into();
     let is_json = text.starts_with('{');
-    let mut answer = plain(status, text);
+    let mut response = plain(status, text);
     if is_json {
         let kind = HeaderValue::from_static("application/json");
-        answer.headers_mut().insert(CONTENT_TYPE, kind);
+        response.headers_mut().insert(CONTENT_TYPE, kind);
     }
-    answer
+    response
 }

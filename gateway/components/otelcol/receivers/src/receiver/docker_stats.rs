@@ -154,7 +154,7 @@ impl MetricsScraper for DockerScraper {
         while let Some(response) = responses.next().await {
             match response {
                 Ok(Some((details, stats))) => {
-                    container::record(&self.arguments, &details, &stats, scrape)
+                    container::record_container(&self.arguments, &details, &stats, scrape)
                 }
                 Ok(None) => {}
                 Err(error) => scrape.errors.push(error),
@@ -198,7 +198,8 @@ impl DockerScraper {
             StatusCode::NOT_FOUND | StatusCode::CONFLICT => return Ok(Value::Null),
             status => return Err(EndpointError::Status(path, status).into()),
         }
-        let (mut body, mut json) = (Box::pin(response.into_body()), Vec::<u8>::new());
+        let mut body = Box::pin(response.into_body());
+        let mut json = Vec::<u8>::new();
         while let Some(frame) = body.frame().await {
             json.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if json.len() > RESPONSE_BYTES_MAX {

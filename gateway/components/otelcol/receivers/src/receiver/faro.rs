@@ -40,12 +40,12 @@ use protos::Signal;
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
 };
 
 /// Arguments of `otelcol.receiver.faro`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on. All paths accept requests.
     #[attr(default = "localhost:8080")]
@@ -85,7 +85,7 @@ struct FaroHandler(HttpIngest);
 
 impl FaroHandler {
     fn has_consumer(&self, signal: Signal) -> bool {
-        !self.0.admission.outputs.of(signal).is_empty()
+        !self.0.admission.outputs.for_signal(signal).is_empty()
     }
 
     async fn accept(

@@ -235,9 +235,10 @@ impl Arguments {
             let why = format!("is invalid: operator {}: {source}", index + 1);
             return Err(ArgumentError::new("operators", why));
         }
+
         let is_below = |number: i64, least: i64| number < least;
         let from_end = self.start_at == StartAt::End;
-        let wrong = [
+        let checks = [
             (
                 "max_concurrent_files",
                 is_below(self.max_concurrent_files, 1),
@@ -270,7 +271,8 @@ impl Arguments {
                 "must be greater than zero",
             ),
         ];
-        if let Some((name, _, why)) = wrong.into_iter().find(|(_, is_wrong, _)| *is_wrong) {
+
+        if let Some((name, _, why)) = checks.into_iter().find(|(_, is_invalid, _)| *is_invalid) {
             return Err(ArgumentError::new(name, why));
         }
         FilelogSettings::new(self).map(drop)
@@ -316,6 +318,7 @@ impl FilelogSettings {
                 "must be greater than zero",
             ));
         }
+
         let split = arguments
             .trimming
             .split(arguments.multiline.as_ref(), bytes_max);
@@ -323,11 +326,10 @@ impl FilelogSettings {
             map.iter()
                 .map(|(name, value)| (name.as_str(), value.as_str()))
         }
-        let (attributes, resource) = (
-            string_pairs(&arguments.attributes),
-            string_pairs(&arguments.resource),
-        );
+        let attributes = string_pairs(&arguments.attributes);
+        let resource = string_pairs(&arguments.resource);
         let attributes = Attributes::new(attributes, resource, statements::pattern);
+
         let header = arguments.header.as_ref().map(|header| {
             let pattern = search(&header.pattern).map_err(|error| {
                 ArgumentError::new("header", format!("has an invalid pattern: {error}"))
@@ -344,6 +346,7 @@ impl FilelogSettings {
             })?;
             Ok((pattern, operators))
         });
+
         Ok(Self {
             split: SplitConfig {
                 truncates: match arguments.max_log_size_behavior {
@@ -447,9 +450,11 @@ impl graph::Component for Component {
         )
         .await?;
         let rotated_away = files.find_rotated_away(&compile_globs(&self.arguments.include)?);
+
         let mut selector = None;
         if let Some(block) = &self.arguments.filebeat {
-            let (operators, inputs) = (&self.arguments.operators, files.inputs.clone());
+            let operators = &self.arguments.operators;
+            let inputs = files.inputs.clone();
             let start = Box::pin(FileSelector::start(
                 block,
                 operators,
@@ -462,6 +467,7 @@ impl graph::Component for Component {
             };
             selector = Some(started?);
         }
+
         let mut logs = TailedFiles::new(Arc::new(files));
         let mut known = None;
         loop {
@@ -494,6 +500,7 @@ impl graph::Component for Component {
                 () = logs.until_due() => logs.poll_files().await?,
             }
         }
+
         logs.end().await;
         Ok(())
     }
@@ -520,7 +527,7 @@ fn compile_globs(patterns: &[String]) -> Result<Vec<Glob>, ComponentError> {
 struct FilelogSource {
     work: TailContext,
     settings: Arc<FilelogSettings>,
-    outlet: SourceOutput,
+    output: SourceOutput,
     compression: FileCompression,
     /// Files created before this time are read from their end, unless they have a stored offset.
     from_end_before: Option<u64>,
@@ -567,10 +574,12 @@ impl FilelogSource {
         pinned_resource: &BTreeMap<String, String>,
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
-        let places = FilePositions::open(ctx.services().wal(), positions).await?;
+        let file_positions = FilePositions::open(ctx.services().wal(), positions).await?;
         let now = clock::nanoseconds();
-        let first_run = places.first_run(now)?;
-        let (block, id) = (arguments.legacy_positions.clone(), ctx.id().clone());
+        let first_run = file_positions.first_run(now)?;
+
+        let block = arguments.legacy_positions.clone();
+        let id = ctx.id().clone();
         let mut legacy = match block {
             Some(block) => {
                 let include = compile_globs(&arguments.include)?;
@@ -586,6 +595,7 @@ impl FilelogSource {
             }
             None => LegacyPositions::default(),
         };
+
         // After the first run, a rotated file may be one that this component has read.
         for (path, offset) in legacy.missing.drain(..).filter(|_| first_run == now) {
             tracing::warn!(
@@ -594,18 +604,19 @@ impl FilelogSource {
                 path.display()
             );
         }
+
         let outputs = arguments.output.outputs(ctx);
         let pauses = [
             arguments.poll_interval,
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
         Ok(Self {
-            work: TailContext::new(places, pauses),
+            work: TailContext::new(file_positions, pauses),
             settings: Arc::new(FilelogSettings {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?
             }),
-            outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone()),
+            output: SourceOutput::to(ctx, outputs.for_signal(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(
                 arguments

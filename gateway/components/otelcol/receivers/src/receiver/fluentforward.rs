@@ -142,16 +142,17 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (ctx, address) = (&self.ctx, self.arguments.address());
+        let ctx = &self.ctx;
+        let address = self.arguments.address();
         let output = OutputBlock {
             logs: self.arguments.output.logs.clone(),
             ..OutputBlock::default()
         };
         let listener = Arc::new(ForwardListener {
-            way: ListenerContext {
-                encryption: super::tcplog::encryption(self.arguments.tls.as_ref())?,
+            context: ListenerContext {
+                encryption: super::tcplog::load_tls(self.arguments.tls.as_ref())?,
                 memory: ctx.services().memory().clone(),
-                outlet: SourceOutput::to(ctx, output.outputs(ctx).of(Signal::Logs).clone())
+                output: SourceOutput::to(ctx, output.outputs(ctx).for_signal(Signal::Logs).clone())
                     .for_default_tenant(),
             },
             component: ctx.id().clone(),
@@ -162,6 +163,7 @@ impl graph::Component for Component {
             },
             failures: RateLimitedLog::default(),
         });
+
         let listeners = ctx.services().listeners();
         let socket = listeners.open(&address).await?;
         let heartbeats = match &address {
@@ -170,9 +172,10 @@ impl graph::Component for Component {
             }
             _ => None,
         };
+
         let beating = async {
             match heartbeats.as_ref().and_then(|socket| socket.datagrams()) {
-                Some(socket) => beat(socket).await,
+                Some(socket) => respond_to_heartbeats(socket).await,
                 None => std::future::pending().await,
             }
         };
@@ -185,7 +188,7 @@ impl graph::Component for Component {
 }
 
 /// Responds to UDP heartbeats.
-async fn beat(socket: &UdpSocket) {
+async fn respond_to_heartbeats(socket: &UdpSocket) {
     let mut buffer = [0; 16];
     loop {
         match socket.recv_from(&mut buffer).await {
@@ -197,7 +200,7 @@ async fn beat(socket: &UdpSocket) {
 }
 
 struct ForwardListener {
-    way: ListenerContext,
+    context: ListenerContext,
     body: RecordBody,
     component: Arc<str>,
     failures: RateLimitedLog,
@@ -206,20 +209,20 @@ struct ForwardListener {
 impl LineProtocol for ForwardListener {
     type Reader = ForwardConnection;
 
-    fn way(&self) -> &ListenerContext {
-        &self.way
+    fn context(&self) -> &ListenerContext {
+        &self.context
     }
 
     async fn connection(self: &Arc<Self>, _: [Option<SocketAddr>; 2]) -> ForwardConnection {
         ForwardConnection {
             listener: self.clone(),
             buffer: Vec::new(),
-            translated: RequestReservation::new(self.way.memory.clone()),
+            translated: RequestReservation::new(self.context.memory.clone()),
             dropped: Drops::new(),
             scan: Scan::default(),
             body: Vec::new(),
             records: 0,
-            answer: Vec::new(),
+            acks: Vec::new(),
             is_lost: false,
         }
     }
@@ -242,7 +245,7 @@ struct ForwardConnection {
     /// An OTLP request with the records that are not forwarded yet.
     body: Vec<u8>,
     records: u64,
-    answer: Vec<u8>,
+    acks: Vec<u8>,
     is_lost: bool,
 }
 
@@ -259,8 +262,9 @@ impl ForwardConnection {
             let Some(end) = end else {
                 break;
             };
-            let memory = &self.listener.way.memory;
-            let event = translate(
+
+            let memory = &self.listener.context.memory;
+            let event = translate_event(
                 &rest[..end],
                 self.listener.body,
                 memory,
@@ -279,15 +283,17 @@ impl ForwardConnection {
                     "skipping invalid Fluent Forward data: {reason}"
                 );
             }
+
             if event.dropped > 0 {
                 *self.dropped.entry(INVALID).or_default() += event.dropped;
             }
             self.body.extend(event.body);
             self.records += event.records;
-            self.answer.extend(event.answer.into_iter().flatten());
+            self.acks.extend(event.answer.into_iter().flatten());
             self.scan = Scan::default();
             start += end;
         }
+
         self.buffer.drain(..start);
         if self.buffer.len() as u64 > EVENT_BYTES_MAX {
             let why = format!(
@@ -305,11 +311,11 @@ impl ForwardConnection {
 
 /// Translates one event. Unless the event is small and expands little, its output is charged to
 /// `share`.
-fn translate(
+fn translate_event(
     event: &[u8],
     body: RecordBody,
     memory: &MemoryBudget,
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<Event, Refusal> {
     let run = |budget: &Budget| {
         let mut inflated = RequestReservation::new(memory.clone());
@@ -320,7 +326,7 @@ fn translate(
             let codec = Codec::from_content_encoding(name);
             let codec =
                 codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
-            inflate(codec, bytes, &mut inflated).map_err(|error| {
+            inflate_entries(codec, bytes, &mut inflated).map_err(|error| {
                 can_skip &= matches!(error, CodecError::Corrupt { .. });
                 error.to_string()
             })
@@ -334,6 +340,7 @@ fn translate(
             result => result,
         }
     };
+
     if event.len() <= FREE_BYTES {
         let budget = Budget {
             heap: (event.len() * FREE_GROWTH) as u64,
@@ -344,20 +351,23 @@ fn translate(
             result => return result.map_err(|error| Refusal::invalid(INVALID, error.to_string())),
         }
     }
-    let held = share.bytes();
-    let translated = share.translate(event.len(), run);
+
+    let held = reservation.bytes();
+    let translated = reservation.translate(event.len(), run);
     let bytes = translated.as_ref().map_or(0, |event| event.body.len());
-    share.shrink_to(held + bytes as u64);
+    reservation.shrink_to(held + bytes as u64);
     translated
 }
 
-fn inflate(
+fn inflate_entries(
     codec: Codec,
     bytes: &[u8],
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<Vec<u8>, CodecError> {
     let bytes = Bytes::copy_from_slice(bytes);
-    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.try_grow(bytes))?;
+    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| {
+        reservation.try_grow(bytes)
+    })?;
     Ok(inflated.bytes.into())
 }
 
@@ -391,17 +401,15 @@ impl StreamParser for ForwardConnection {
     }
 
     fn take(&mut self) -> (Payload, Drops) {
-        let (body, records) = (
-            std::mem::take(&mut self.body),
-            std::mem::take(&mut self.records),
-        );
+        let body = std::mem::take(&mut self.body);
+        let records = std::mem::take(&mut self.records);
         let otlp = OtlpPayload::plain(Signal::Logs, records, body.into());
         (Payload::Otlp(otlp), std::mem::take(&mut self.dropped))
     }
 
     fn respond(&mut self) -> Vec<u8> {
         self.translated.shrink_to(0);
-        std::mem::take(&mut self.answer)
+        std::mem::take(&mut self.acks)
     }
 
     fn is_lost(&self) -> bool {

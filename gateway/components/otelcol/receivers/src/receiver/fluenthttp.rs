@@ -41,7 +41,7 @@ use super::{
     admission::BodyFormat,
     fluentforward::LogsOutput,
     http::{HttpIngest, RouteHandler, content_type},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
 };
 
 /// The copies of a body while it is unescaped, repaired and encoded as MessagePack.
@@ -55,7 +55,7 @@ const DEPTH_MAX: usize = 64;
 
 /// The arguments of `otelcol.receiver.fluenthttp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:9880")]
@@ -138,6 +138,7 @@ impl RouteHandler for EventRoutes {
         if let Some(reason) = self.0.admission.refuse_unrouted(Signal::Logs) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
+
         let request = EventRequest {
             format: self.1.format,
             refuse_string_time: self.1.refuse_string_time,
@@ -168,7 +169,7 @@ struct EventRequest {
     content_type: String,
 }
 
-fn malformed(error: impl ToString) -> FormatError {
+fn format_error(error: impl ToString) -> FormatError {
     FormatError::new(error.to_string())
 }
 
@@ -186,25 +187,27 @@ impl EventRequest {
         ensure_fits(BODY_COPIES * body.len(), budget)?;
         let time = match self.parameter("time", body) {
             Some(text) => event_time(&String::from_utf8_lossy(&text))
-                .ok_or_else(|| malformed("the parameter time must be in Unix seconds"))?,
+                .ok_or_else(|| format_error("the parameter time must be in Unix seconds"))?,
             None => [0, 0],
         };
+
         let values = self.msgpack(body, budget)?;
-        let (mut entries, mut rest) = (Vec::new(), values.as_slice());
+        let mut entries = Vec::new();
+        let mut rest = values.as_slice();
         while let Some(first) = rest.first() {
             // The elements of an array are records.
             if matches!(first, 0x90..=0x9f | 0xdc | 0xdd) {
-                rmp::decode::read_array_len(&mut rest).map_err(malformed)?;
+                rmp::decode::read_array_len(&mut rest).map_err(format_error)?;
                 continue;
             }
             let end = Scan::default()
                 .end(rest)?
-                .ok_or_else(|| malformed("the last record is incomplete"))?;
+                .ok_or_else(|| format_error("the last record is incomplete"))?;
             if self.refuse_string_time
                 && time == [0, 0]
                 && let Some(text) = string_time(&rest[..end])
             {
-                return Err(malformed(format!(
+                return Err(format_error(format!(
                     "the field time must be a number of Unix seconds, not the string \"{text:.40}\""
                 )));
             }
@@ -214,10 +217,11 @@ impl EventRequest {
             ensure_fits(3 * entries.len(), budget)?;
             rest = &rest[end..];
         }
+
         let mut event = Vec::new();
-        rmp::encode::write_array_len(&mut event, 2).map_err(malformed)?;
-        rmp::encode::write_str(&mut event, &self.tag).map_err(malformed)?;
-        rmp::encode::write_bin(&mut event, &entries).map_err(malformed)?;
+        rmp::encode::write_array_len(&mut event, 2).map_err(format_error)?;
+        rmp::encode::write_str(&mut event, &self.tag).map_err(format_error)?;
+        rmp::encode::write_bin(&mut event, &entries).map_err(format_error)?;
         drop((values, entries));
         let event = fluent::event_with_body(
             &event,
@@ -226,6 +230,7 @@ impl EventRequest {
             budget,
             |_, plain| Ok(plain.to_vec()),
         )?;
+
         match event.reason {
             Some(error) if event.records == 0 => Err(error),
             reason => Ok(Translated {
@@ -239,12 +244,12 @@ impl EventRequest {
     /// Returns the records, or arrays of them, as consecutive MessagePack values.
     fn msgpack(&self, body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
         match (self.format, self.content_type.as_str()) {
-            (RequestFormat::Text, _) => rmp_serde::to_vec(&json!({ "message": String::from_utf8_lossy(body) })).map_err(malformed),
+            (RequestFormat::Text, _) => rmp_serde::to_vec(&json!({ "message": String::from_utf8_lossy(body) })).map_err(format_error),
             (RequestFormat::Json, _) | (_, "application/json" | "application/x-ndjson") => json_to_msgpack(body, budget),
             (_, "application/msgpack") => Ok(body.to_vec()),
             (RequestFormat::Auto, _) => match self.parameter("json", body).or_else(|| self.parameter("ndjson", body)) {
                 Some(json) => json_to_msgpack(&json, budget),
-                None => self.parameter("msgpack", body).ok_or_else(|| malformed("expected the content type application/json, application/x-ndjson or application/msgpack, or the URL-encoded parameter json, ndjson or msgpack")),
+                None => self.parameter("msgpack", body).ok_or_else(|| format_error("expected the content type application/json, application/x-ndjson or application/msgpack, or the URL-encoded parameter json, ndjson or msgpack")),
             },
         }
     }
@@ -282,12 +287,13 @@ fn string_time(record: &[u8]) -> Option<&str> {
 
 fn json_to_msgpack(json: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     ensure_fits(protos::json_tree_size(json), budget)?;
-    let (text, mut values) = (protos::lenient::repair_json(json), Vec::new());
+    let text = protos::lenient::repair_json(json);
+    let mut values = Vec::new();
     for value in
         serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}')).into_iter::<Json>()
     {
-        let value = value.map_err(|error| malformed(format!("invalid JSON: {error}")))?;
-        rmp_serde::encode::write(&mut values, &value).map_err(malformed)?;
+        let value = value.map_err(|error| format_error(format!("invalid JSON: {error}")))?;
+        rmp_serde::encode::write(&mut values, &value).map_err(format_error)?;
     }
     Ok(values)
 }

@@ -180,6 +180,7 @@ impl Arguments {
             (host, _) if self.insecure => PubsubEndpoint::Emulator(host.to_owned()),
             (host, _) => PubsubEndpoint::Service(host.to_owned()),
         };
+
         let user_agent = self
             .user_agent
             .replace("{{version}}", env!("CARGO_PKG_VERSION"));
@@ -229,7 +230,7 @@ impl graph::Component for Component {
         };
         // Every message would otherwise be acknowledged and dropped.
         if let Some(signal) = forwarder.encoding.map(MessageEncoding::signal)
-            && forwarder.admission.outputs.of(signal).is_empty()
+            && forwarder.admission.outputs.for_signal(signal).is_empty()
         {
             let why = format!("is for {signal}, but output has no consumer of {signal}");
             return Err(ArgumentError::new("encoding", why).into());

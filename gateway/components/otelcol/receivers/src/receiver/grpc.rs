@@ -90,7 +90,7 @@ impl GrpcService {
     fn service_names(&self) -> Vec<&'static str> {
         self.methods
             .iter()
-            .filter(|method| !self.admission.outputs.of(method.signal).is_empty())
+            .filter(|method| !self.admission.outputs.for_signal(method.signal).is_empty())
             .map(|method| service_of(method.path))
             .collect()
     }
@@ -142,16 +142,15 @@ impl GrpcService {
             call.head.extensions.insert(ClientAddress(address));
         }
 
-        let (intake, signal) = (&self.admission.intake, method.signal);
+        let intake = &self.admission.intake;
+        let signal = method.signal;
         let sender = self
             .identification
             .identify(&call.head, intake, signal)
             .await;
         let sender = sender.map_err(|refusal| grpc::status(&refusal))?;
-        let (encoding, mut share) = (
-            encoding(&call.head.headers)?,
-            self.admission.share(&sender.tenant),
-        );
+        let encoding = encoding(&call.head.headers)?;
+        let mut share = self.admission.share(&sender.tenant);
         let (codec, body) =
             grpc::read_message(&mut call.body(), encoding, self.message_max, &mut share)
                 .await
@@ -169,7 +168,7 @@ impl GrpcService {
             return Box::pin(self.admit_with_tonic(request)).await;
         }
         match self.admission.admit(request).await {
-            Ok(accepted) => Ok(grpc::succeed(reply(accepted))),
+            Ok(accepted) => Ok(grpc::succeed(encode_response(accepted))),
             Err(refusal) => Err(grpc::status(&refusal)),
         }
     }
@@ -177,12 +176,14 @@ impl GrpcService {
 
 impl GrpcMethodService for GrpcService {
     async fn respond(&self, call: &mut IncomingCall) -> Response<GrpcResponseBody> {
-        let (head, path) = (&call.head, call.head.uri.path());
+        let head = &call.head;
+        let path = call.head.uri.path();
         if head.method != http::Method::POST || !is_grpc(&head.headers) {
             let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
+
         let Some(method) = self.methods.iter().find(|method| method.path == path) else {
             if let Some(reflection) = &self.reflection
                 && GrpcReflection::handles(path)
@@ -196,6 +197,7 @@ impl GrpcMethodService for GrpcService {
             let message = format!("unknown service {}: {reason}", service_of(path));
             return grpc::refuse(Status::unimplemented(message));
         }
+
         // A Corten extends its timeout while the upload makes progress, and cancels the call itself.
         let timeout = if head.headers.contains_key(&REQUEST_ID_HEADER) {
             Ok(None)
@@ -205,10 +207,10 @@ impl GrpcMethodService for GrpcService {
         let result = {
             // Pinned in place, so that it is not stored twice in this future, which is moved for
             // every call.
-            let taken = pin!(self.ingest(method, call));
+            let ingested = pin!(self.ingest(method, call));
             match timeout {
-                Ok(None) => taken.await,
-                Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
+                Ok(None) => ingested.await,
+                Ok(Some(timeout)) => match tokio::time::timeout(timeout, ingested).await {
                     Ok(result) => result,
                     Err(_) => Err(Status::deadline_exceeded(
                         "the data was not written to the WAL before the call's deadline",
@@ -217,6 +219,7 @@ impl GrpcMethodService for GrpcService {
                 Err(error) => Err(grpc::invalid(&error.to_string())),
             }
         };
+
         let mut response = match result {
             Ok(response) => response,
             Err(status) => {
@@ -240,7 +243,7 @@ fn service_of(path: &str) -> &str {
         .unwrap_or_default()
 }
 
-fn reply(accepted: AcceptedBatch) -> Bytes {
+fn encode_response(accepted: AcceptedBatch) -> Bytes {
     if accepted == AcceptedBatch::default() {
         return grpc::EMPTY;
     }

@@ -144,7 +144,7 @@ impl MetricsScraper for HostScraper {
                 arguments
                     .network
                     .as_ref()
-                    .map(network::reader)
+                    .map(network::interface_reader)
                     .transpose()
                     .context("network")?,
             ),
@@ -174,11 +174,12 @@ impl MetricsScraper for HostScraper {
                 arguments
                     .process
                     .as_ref()
-                    .map(process::reader)
+                    .map(process::details_reader)
                     .transpose()
                     .context("process")?,
             ),
         ];
+
         let subsystems: Vec<_> = all
             .into_iter()
             .filter_map(|(name, read)| Some((name, Arc::new(Mutex::new(read?)))))
@@ -198,7 +199,8 @@ impl MetricsScraper for HostScraper {
                 scrape.errors.push(BlockedError(name).into());
                 continue;
             };
-            let (name, files) = (*name, self.files.clone());
+            let name = *name;
+            let files = self.files.clone();
             let part = Scrape::new(scrape.catalog.clone(), scrape.timeout);
             let part =
                 spawn_blocking(move || read_subsystem(name, &mut read, &files, part)).await?;

@@ -50,10 +50,10 @@ pub(super) fn service(
         let handler = handler.clone();
         async move {
             let (head, body) = request.into_parts();
-            let answer = handler.respond(&head, body).await;
-            let mut answer = answer.unwrap_or_else(|answer| *answer);
-            handler.ingest().add_headers(&mut answer);
-            Ok(answer)
+            let response = handler.respond(&head, body).await;
+            let mut response = response.unwrap_or_else(|response| *response);
+            handler.ingest().add_headers(&mut response);
+            Ok(response)
         }
     })
 }
@@ -90,7 +90,7 @@ pub(super) struct HttpIngest {
 
 impl HttpIngest {
     /// Creates the ingest for data that stays on this node, with the tenant in `X-Scope-OrgID`.
-    pub(super) fn of(
+    pub(super) fn from_settings(
         settings: &HttpSettings,
         ctx: &ComponentContext,
         output: &OutputBlock,
@@ -132,9 +132,9 @@ impl HttpIngest {
         route: impl AsyncFnOnce(&Parts, B) -> HttpResponse,
     ) -> HttpResponse {
         let (head, body) = request.into_parts();
-        let mut answer = route(&head, body).await;
-        self.add_headers(&mut answer);
-        answer
+        let mut response = route(&head, body).await;
+        self.add_headers(&mut response);
+        response
     }
 
     fn add_headers(&self, response: &mut HttpResponse) {
@@ -217,6 +217,7 @@ impl HttpIngest {
             plain_max: self.plain_max,
             share,
         };
+
         let admitted = self.admission.admit(arrival);
         let Some(timeout) = self.write_timeout else {
             return admitted.await;
@@ -237,10 +238,10 @@ impl HttpIngest {
         self.find_codec(headers).ok_or_else(|| {
             let message =
                 "content-encoding is not supported; accept-encoding lists the supported ones\n";
-            let mut answer = plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
-            let headers = answer.headers_mut();
+            let mut response = plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
+            let headers = response.headers_mut();
             headers.insert(ACCEPT_ENCODING, self.accept_encoding.clone());
-            Box::new(answer)
+            Box::new(response)
         })
     }
 

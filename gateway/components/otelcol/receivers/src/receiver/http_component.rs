@@ -31,7 +31,7 @@ pub(super) trait HttpReceiver:
 }
 
 /// Validates the listen address.
-pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), ArgumentError> {
+pub(super) fn check_address(arguments: &impl HttpReceiver) -> Result<(), ArgumentError> {
     let address = ListenAddress::new("tcp", arguments.endpoint()).map(drop);
     address.map_err(|error| ArgumentError::new("endpoint", error))
 }
@@ -55,7 +55,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         let component = Self { arguments, ctx };
         // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
-        ingest(&component.arguments, &component.ctx)?;
+        build_ingest(&component.arguments, &component.ctx)?;
         Ok(component)
     }
 
@@ -71,7 +71,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
-        let ingest = ingest(arguments, &self.ctx)?;
+        let ingest = build_ingest(arguments, &self.ctx)?;
         let service = service(arguments.clone().handler(ingest));
         let address = ListenAddress::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
@@ -81,9 +81,9 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     }
 }
 
-fn ingest(
+fn build_ingest(
     arguments: &impl HttpReceiver,
     ctx: &ComponentContext,
 ) -> Result<HttpIngest, ComponentError> {
-    HttpIngest::of(arguments.settings(), ctx, &arguments.output())
+    HttpIngest::from_settings(arguments.settings(), ctx, &arguments.output())
 }

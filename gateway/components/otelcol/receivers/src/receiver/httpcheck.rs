@@ -163,7 +163,8 @@ impl MetricsScraper for HttpChecker {
 
 impl HttpCheck {
     async fn run(&self, limit: Duration, reads_body: bool) -> (CheckResult, Duration) {
-        let (started, limit) = (Instant::now(), limit.min(self.timeout));
+        let started = Instant::now();
+        let limit = limit.min(self.timeout);
         let result = timeout(limit, self.request(reads_body)).await;
         (
             result.unwrap_or_else(|_| Err(CheckTimeoutError(limit).into())),
@@ -181,7 +182,8 @@ impl HttpCheck {
             .client
             .send(request, &HeaderMap::new())
             .await?;
-        let (status, mut size) = (response.status().as_u16(), 0);
+        let status = response.status().as_u16();
+        let mut size = 0;
         let mut body = Box::pin(response.into_body());
         while reads_body && let Some(frame) = body.frame().await {
             size += frame?.data_ref().map_or(0, Bytes::len);
@@ -206,6 +208,7 @@ impl HttpCheck {
                 0
             }
         };
+
         for class in 1..=5 {
             let attributes = vec![
                 string_attribute(url.0, url.1),

@@ -39,7 +39,7 @@ use support::clock;
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
 };
 
 /// The reported InfluxDB version. Some clients do not write without one.
@@ -47,7 +47,7 @@ const VERSION: &str = "1.8.10";
 
 /// The arguments of `otelcol.receiver.influxdb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8086")]
@@ -96,11 +96,11 @@ impl RouteHandler for InfluxWriteHandler {
         head: &Parts,
         body: Incoming,
     ) -> Result<HttpResponse, Box<HttpResponse>> {
-        let mut answer = self.write(head, body).await?;
+        let mut response = self.write(head, body).await?;
         let name = HeaderName::from_static("x-influxdb-version");
         let version = HeaderValue::from_static(VERSION);
-        answer.headers_mut().insert(name, version);
-        Ok(answer)
+        response.headers_mut().insert(name, version);
+        Ok(response)
     }
 }
 
@@ -123,23 +123,26 @@ impl InfluxWriteHandler {
                 return Ok(plain(StatusCode::NOT_FOUND, text));
             }
         }
+
         if head.method != Method::POST {
             return Ok(only_post());
         }
         if let Some(reason) = self.0.admission.refuse_unrouted(Signal::Metrics) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
+
         let parse_failure = ParseFailure::default();
-        let form = form(head.uri.query().unwrap_or_default(), parse_failure.clone());
+        let form = body_format(head.uri.query().unwrap_or_default(), parse_failure.clone());
         let form =
             form.map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
         let codec = self.0.codec(&head.headers)?;
-        let taken = self
+        let result = self
             .0
             .ingest_request(Signal::Metrics, form, codec, head, body)
             .await
             .and_then(AcceptedBatch::within_limits);
-        Ok(match (taken, parse_failure.get()) {
+
+        Ok(match (result, parse_failure.get()) {
             (Ok(()), None) => plain(StatusCode::NO_CONTENT, ""),
             (Ok(()), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
@@ -163,22 +166,22 @@ impl InfluxWriteHandler {
 type ParseFailure = Arc<OnceLock<FormatError>>;
 
 /// Adds an error message in InfluxDB's format. Telegraf matches its wording to decide not to retry.
-fn error_response(mut answer: HttpResponse, why: &str) -> HttpResponse {
+fn error_response(mut response: HttpResponse, why: &str) -> HttpResponse {
     let (parts, body) = json_response(&json!({"error": why})).into_parts();
-    answer.headers_mut().extend(parts.headers);
-    *answer.body_mut() = body;
-    answer
+    response.headers_mut().extend(parts.headers);
+    *response.body_mut() = body;
+    response
 }
 
 fn json_response(body: &serde_json::Value) -> HttpResponse {
-    let mut answer = plain(StatusCode::OK, body.to_string());
+    let mut response = plain(StatusCode::OK, body.to_string());
     let kind = HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(CONTENT_TYPE, kind);
-    answer
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
 }
 
 /// Returns the translator for a request, with the timestamp precision from its query string.
-fn form(query: &str, parse_failure: ParseFailure) -> Result<BodyFormat, String> {
+fn body_format(query: &str, parse_failure: ParseFailure) -> Result<BodyFormat, String> {
     let precision = query_pairs(query).find(|(name, _)| name == "precision");
     let (_, precision) = precision.unwrap_or_default();
     let unit = influx::unit(&precision);
@@ -209,7 +212,7 @@ mod tests {
             ("precision=day", false),
         ] {
             assert_eq!(
-                form(query, ParseFailure::default()).is_ok(),
+                body_format(query, ParseFailure::default()).is_ok(),
                 is_known,
                 "{query}"
             );

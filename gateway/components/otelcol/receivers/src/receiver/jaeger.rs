@@ -135,7 +135,7 @@ pub struct ThriftCompact {
     settings: agent::AgentSettings,
 }
 
-fn check(address: Result<ListenAddress, impl Display>) -> Result<(), ArgumentError> {
+fn check_endpoint(address: Result<ListenAddress, impl Display>) -> Result<(), ArgumentError> {
     address
         .map(drop)
         .map_err(|error| ArgumentError::new("endpoint", error))
@@ -164,25 +164,25 @@ impl ProtocolsBlock {
 
 impl GrpcBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(self.settings.address(&self.endpoint))
+        check_endpoint(self.settings.address(&self.endpoint))
     }
 }
 
 impl ThriftHttp {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(ListenAddress::new("tcp", &self.endpoint))
+        check_endpoint(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
 impl ThriftBinary {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(ListenAddress::new("tcp", &self.endpoint))
+        check_endpoint(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
 impl ThriftCompact {
     fn check(&self) -> Result<(), ArgumentError> {
-        check(ListenAddress::new("tcp", &self.endpoint))
+        check_endpoint(ListenAddress::new("tcp", &self.endpoint))
     }
 }
 
@@ -280,7 +280,8 @@ impl Component {
             signal: Signal::Traces.into(),
             form: BodyFormat::all_or_nothing(from_proto),
         };
-        let (admission, methods) = (self.admission(), vec![post_spans]);
+        let admission = self.admission();
+        let methods = vec![post_spans];
         Ok(GrpcService::new(
             settings,
             admission,
@@ -290,7 +291,7 @@ impl Component {
     }
 
     fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, ComponentError> {
-        HttpIngest::of(settings, &self.ctx, &self.arguments.output)
+        HttpIngest::from_settings(settings, &self.ctx, &self.arguments.output)
     }
 
     async fn serve_grpc(
@@ -302,7 +303,8 @@ impl Component {
             return Ok(());
         };
         let listeners = self.ctx.services().listeners();
-        let (server, service) = (settings.server()?, self.grpc(settings)?);
+        let server = settings.server()?;
+        let service = self.grpc(settings)?;
         let listener = listeners.open(&settings.address(endpoint)?).await?;
         service.serve(server, listener, stop).await;
         Ok(())

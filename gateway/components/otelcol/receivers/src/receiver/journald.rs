@@ -194,8 +194,8 @@ impl graph::Component for Component {
             journal_cursor::NAMES,
         )
         .await?;
-        let position = positions.of(CURSOR_KEY)?;
-        let saved_time = positions.of(FIRST_RUN_KEY)?;
+        let position = positions.for_key(CURSOR_KEY)?;
+        let saved_time = positions.for_key(FIRST_RUN_KEY)?;
         let first_run = saved_time
             .get()
             .map_or(clock::nanoseconds() / 1000, |[time, ..]| time);

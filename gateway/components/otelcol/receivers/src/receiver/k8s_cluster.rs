@@ -124,17 +124,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::polling::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build_scraper, format_scrape};
 
     #[test]
     fn objects_become_metrics() {
         let body = r#"node_conditions_to_report = ["Ready", "PIDPressure"]
             allocatable_types_to_report = ["ephemeral-storage"]"#;
-        let (scraper, mut scrape) = build::<ClusterScraper>(body).unwrap();
+        let (scraper, mut scrape) = build_scraper::<ClusterScraper>(body).unwrap();
         let converter = ObjectConverter {
             catalog: scrape.catalog.clone(),
             node_metrics: scraper.node_metrics,
         };
+
         let pod = json!({
             "spec": {"containers": [{"name": "a", "resources": {"requests": {"cpu": "100m"}}}]},
             "status": {
@@ -157,7 +158,8 @@ mod tests {
         ] {
             scrape.resources.extend(converter.convert(kind, &object));
         }
-        let printed = print(scrape);
+
+        let printed = format_scrape(scrape);
         assert_lines(
             &printed,
             &[

@@ -147,7 +147,11 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.access.client.access()?;
-        let outputs = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
+        let outputs = arguments
+            .output
+            .outputs(&ctx)
+            .for_signal(Signal::Logs)
+            .clone();
         Ok(Self {
             arguments,
             outputs,
@@ -161,7 +165,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (this, ownership) = (self.clone(), self.arguments.access.ownership());
+        let this = self.clone();
+        let ownership = self.arguments.access.ownership();
         ownership
             .run(&self.ctx, &stop, move || this.clone().read_all().boxed())
             .await
@@ -231,7 +236,8 @@ impl Component {
         });
         let positions =
             PositionStore::open(self.ctx.services().wal(), self.ctx.id(), ["version"]).await?;
-        let (selections, mut readers) = (self.selections(), Vec::new());
+        let selections = self.selections();
+        let mut readers = Vec::new();
         positions.retain(|key, _| selections.contains_key(&key));
         for (key, (block, namespace)) in selections {
             let reader = ObjectReader {
@@ -239,7 +245,7 @@ impl Component {
                 key,
                 block,
                 namespace,
-                position: positions.of(key)?,
+                position: positions.for_key(key)?,
             };
             readers.push(reader.run().boxed());
         }

@@ -431,6 +431,7 @@ impl Arguments {
         let instance = self.group_instance_id.as_str();
         let interval = self.autocommit.as_ref().map(|commit| commit.interval);
         let interval = interval.filter(|interval| !interval.is_zero());
+
         Ok(ConsumerOptions {
             group: self.group_id.clone(),
             // Each signal is a separate group member, and members with the same instance ID would
@@ -492,7 +493,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let read = || {
-            let (component, stop) = (self.clone(), stop.clone());
+            let component = self.clone();
+            let stop = stop.clone();
             async move { component.read(&stop).await }
         };
         keep_reading(&self.ctx, &stop, read).await;
@@ -507,9 +509,12 @@ impl Component {
         let admission = Arc::new(RequestAdmission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
-        let members = members.filter(|(signal, ..)| !admission.outputs.of(*signal).is_empty());
+        let members =
+            members.filter(|(signal, ..)| !admission.outputs.for_signal(*signal).is_empty());
         let members = members.map(|(signal, name, default_topic)| {
-            let (component, cluster, all) = (self, &cluster, &all);
+            let component = self;
+            let cluster = &cluster;
+            let all = &all;
             let admission = admission.clone();
             async move {
                 let options = component.arguments.options(signal, name, default_topic)?;
@@ -648,17 +653,18 @@ impl RecordForwarder {
                 return None;
             }
         };
-        let found = record.headers.iter();
-        let found = found.filter(|(name, _)| self.headers.contains(name));
-        let found = found.map(|(name, value)| {
+
+        let headers = record.headers.iter();
+        let headers = headers.filter(|(name, _)| self.headers.contains(name));
+        let headers = headers.map(|(name, value)| {
             let value = String::from_utf8_lossy(value);
             (format!("kafka.header.{name}"), Encoded::from(&*value))
         });
-        let found: Vec<(String, Encoded<'static>)> = found.collect();
-        if !found.is_empty() {
+        let headers: Vec<(String, Encoded<'static>)> = headers.collect();
+        if !headers.is_empty() {
             let edited = edit(self.signal, &request, |resource| {
                 resource.attributes(|list| {
-                    for (name, value) in &found {
+                    for (name, value) in &headers {
                         list.set(name, value.lend());
                     }
                 });
@@ -675,6 +681,7 @@ impl RecordForwarder {
             parts: group.parts,
             next: self.admission.guarded.clone(),
         };
+
         while !self.stop.is_cancelled() {
             let arrival = IncomingRequest {
                 signal: self.signal.into(),
@@ -702,6 +709,7 @@ impl RecordForwarder {
             let pause = pause.max(Duration::from_millis(100));
             let _ = tokio::time::timeout(pause, self.stop.cancelled()).await;
         }
+
         // The records were not accepted. Returning would commit their offsets.
         std::future::pending::<()>().await;
     }
@@ -726,7 +734,8 @@ impl RecordForwarder {
 
 impl RecordHandler for RecordForwarder {
     fn assigned(&self, member: &str, partitions: &[PartitionId]) {
-        let (signal, partitions) = (self.signal, partitions.len());
+        let signal = self.signal;
+        let partitions = partitions.len();
         tracing::info!(%signal, partitions, member, "joined the consumer group");
         let health = Health::healthy("consuming as a member of the group");
         self.ctx.report(health);
@@ -741,7 +750,8 @@ impl RecordHandler for RecordForwarder {
     }
 
     async fn handle_records(&self, read: Vec<(PartitionId, FetchedRecords)>) {
-        let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
+        let mut groups = BTreeMap::<Tenant, RecordGroup>::new();
+        let mut bytes = 0;
         for (partition, read) in &read {
             for record in &read.records {
                 self.until_below_limit().await;
@@ -752,7 +762,7 @@ impl RecordHandler for RecordForwarder {
                 let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;
                 };
-                let metadata = group::metadata(partition, record);
+                let metadata = group::record_metadata(partition, record);
                 groups
                     .entry(tenant)
                     .or_default()
@@ -786,6 +796,7 @@ mod tests {
             (options.initial, options.instance),
             (PartitionEnd::Latest, None)
         );
+
         let shared = format!("{BASE_CONFIG}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
         let shared = decode::<Arguments>(&shared).unwrap();
         for (signal, name, topic) in [
@@ -795,6 +806,7 @@ mod tests {
             let wanted = shared.options(signal, name, "usual").unwrap().wanted;
             assert_eq!(wanted.names, Some(vec![topic.to_owned()]));
         }
+
         for (bad, part) in [
             ("initial_offset = \"first\"", "earliest"),
             ("group_rebalance_strategy = \"fair\"", "roundrobin"),

@@ -149,11 +149,13 @@ impl MetricsScraper for KafkaScraper {
         let alias = [("kafka.cluster.alias", self.arguments.cluster_alias.as_str())];
         let mut metadata = self.cluster.metadata().await?;
         metadata.topics.retain(|name, _| self.topics.is_match(name));
+
         if wants(KafkaMetricGroup::Brokers) {
             scrape
                 .resource(&alias)
                 .record("kafka.brokers", metadata.brokers.len(), &[]);
         }
+
         if wants(KafkaMetricGroup::Topics) {
             record_topics(scrape.resource(&alias), &metadata);
             for (metric, end) in [
@@ -171,9 +173,10 @@ impl MetricsScraper for KafkaScraper {
                 }
             }
         }
+
         if wants(KafkaMetricGroup::Consumers) {
             // Committed offsets are read first, so that they do not exceed the end offsets.
-            let partitions = partitions(&metadata);
+            let partitions = all_partitions(&metadata);
             let groups = self.committed(&partitions, scrape).await?;
             let ends = self.ends(&metadata, PartitionEnd::Latest, scrape).await;
             for (group, committed) in groups {
@@ -198,7 +201,7 @@ impl KafkaScraper {
         end: PartitionEnd,
         scrape: &mut Scrape,
     ) -> Offsets {
-        let leaders = metadata.by_leader(&partitions(metadata));
+        let leaders = metadata.by_leader(&all_partitions(metadata));
         let queries: Vec<_> = leaders
             .values()
             .map(|partitions| self.cluster.ends(partitions, end))
@@ -245,7 +248,7 @@ impl KafkaScraper {
 }
 
 /// Returns all partitions, grouped by topic.
-fn partitions(metadata: &ClusterMetadata) -> Vec<PartitionId> {
+fn all_partitions(metadata: &ClusterMetadata) -> Vec<PartitionId> {
     let mut all = Vec::new();
     for (topic, partitions) in &metadata.topics {
         all.extend(partitions.iter().map(|partition| PartitionId {
@@ -302,7 +305,9 @@ fn record_group(
         {
             continue;
         }
-        let (mut offset_sum, mut lag_sum) = (0_i64, 0_i64);
+
+        let mut offset_sum = 0_i64;
+        let mut lag_sum = 0_i64;
         for partition in topic {
             let offset = committed.get(partition).copied();
             let lag = offset
@@ -323,6 +328,7 @@ fn record_group(
                 attributes,
             );
         }
+
         let attributes = [name, ("topic", &*topic[0].topic)];
         resource.record("kafka.consumer_group.offset_sum", offset_sum, &attributes);
         // A partial sum would resolve alerts on lag while a broker is down.
@@ -338,12 +344,12 @@ fn record_group(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::polling::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build_scraper, format_scrape};
 
     #[test]
     fn lag_covers_only_topics_with_a_commit() {
         let (_, mut scrape) =
-            build::<KafkaScraper>("brokers = [\"kafka:9092\"]\nscrapers = [\"consumers\"]")
+            build_scraper::<KafkaScraper>("brokers = [\"kafka:9092\"]\nscrapers = [\"consumers\"]")
                 .unwrap();
         let partitions =
             [("a", 0), ("a", 1), ("unread", 0), ("offline", 0)].map(|(topic, number)| {
@@ -359,7 +365,7 @@ mod tests {
             ..ConsumerGroup::default()
         };
         record_group(scrape.resource(&[]), &group, &partitions, &committed, &ends);
-        let printed = print(scrape);
+        let printed = format_scrape(scrape);
         assert_lines(
             &printed,
             &[

@@ -167,10 +167,12 @@ impl MetricsScraper for KubeletScraper {
                 pods: HttpEndpoint::new(&format!("{}/pods", self.url), &self.arguments.client)?,
             }),
         };
+
         let summary = get_json(&endpoints.summary, scrape).await?;
         if !summary["node"].is_object() {
             return Err(NoSummaryError.into());
         }
+
         let needs_limits = scrape
             .catalog
             .metrics
@@ -185,7 +187,7 @@ impl MetricsScraper for KubeletScraper {
         } else {
             Value::Null
         };
-        summary::record(&self.arguments, &summary, &pods, scrape);
+        summary::record_summary(&self.arguments, &summary, &pods, scrape);
         Ok(())
     }
 }
@@ -233,6 +235,7 @@ mod tests {
             },
             "status": {"containerStatuses": [{"name": "app", "containerID": "cri-o://1a"}]},
         }]});
+
         let address = support::testing::mock_server(vec![
             (200, summary.to_string()),
             (200, pods.to_string()),
@@ -248,6 +251,7 @@ mod tests {
                 "k8s.pod.cpu_limit_utilization" = true,
             }}"#
         );
+
         let printed = scrape_once::<KubeletScraper>(&body).await.unwrap();
         assert_lines(
             &printed,

@@ -59,7 +59,7 @@ pub(super) struct LineSettings {
 /// A listener for log lines.
 pub(super) struct LineListener {
     settings: LineSettings,
-    way: ListenerContext,
+    context: ListenerContext,
     component: Arc<str>,
     failures: RateLimitedLog,
     /// The value of the `net.transport` attribute.
@@ -77,10 +77,10 @@ impl LineListener {
         let outputs = output.outputs(ctx);
         Self {
             settings,
-            way: ListenerContext {
+            context: ListenerContext {
                 encryption,
                 memory: ctx.services().memory().clone(),
-                outlet: SourceOutput::to(ctx, outputs.of(Signal::Logs).clone())
+                output: SourceOutput::to(ctx, outputs.for_signal(Signal::Logs).clone())
                     .for_default_tenant(),
             },
             component: ctx.id().clone(),
@@ -134,8 +134,8 @@ async fn host_name(address: IpAddr) -> String {
 impl LineProtocol for LineListener {
     type Reader = LineConnection;
 
-    fn way(&self) -> &ListenerContext {
-        &self.way
+    fn context(&self) -> &ListenerContext {
+        &self.context
     }
 
     async fn connection(self: &Arc<Self>, ends: [Option<SocketAddr>; 2]) -> LineConnection {
@@ -209,6 +209,7 @@ impl ReceiveBuffer {
                 splitter,
             } => (buffer, decoder, rest, splitter),
         };
+
         rest.reserve(
             decoder
                 .max_utf8_buffer_length(buffer.len())
@@ -224,6 +225,7 @@ impl ReceiveBuffer {
                 .into_iter()
                 .collect();
         }
+
         let mut pieces: Vec<Piece> = Vec::new();
         let mut cut = |splitter: &mut EntrySplitter, is_all| {
             pieces.extend(std::iter::from_fn(|| {
@@ -237,6 +239,7 @@ impl ReceiveBuffer {
             start += end + 1;
         }
         rest.drain(..start);
+
         if is_over || rest.len() > settings.split.bytes_max {
             if !rest.is_empty() {
                 splitter.push(&std::mem::take(rest), 0);

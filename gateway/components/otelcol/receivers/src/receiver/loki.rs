@@ -116,7 +116,7 @@ impl Component {
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let loki = batch.payload.loki()?;
         let mut memory = self.ctx.working_memory(&batch);
-        let otlp = translate(loki, clock::nanoseconds(), &mut memory);
+        let otlp = translate_streams(loki, clock::nanoseconds(), &mut memory);
         memory.attach(&mut batch.context, otlp.frame().bytes.len())?;
         let payload = Payload::Otlp(otlp);
         let batch = Batch { payload, ..batch };
@@ -126,10 +126,14 @@ impl Component {
 
 /// Converts all streams to one request, with `now_nanoseconds` as the observed time. Every record
 /// repeats the labels of its stream.
-fn translate(loki: &LokiPayload, now_nanoseconds: u64, meter: &mut dyn MemoryMeter) -> OtlpPayload {
+fn translate_streams(
+    loki: &LokiPayload,
+    now_nanoseconds: u64,
+    meter: &mut dyn MemoryMeter,
+) -> OtlpPayload {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
-        entries.map(|entry| record(&stream.labels, entry, now_nanoseconds).encode_to_vec())
+        entries.map(|entry| log_record(&stream.labels, entry, now_nanoseconds).encode_to_vec())
     });
     let mut scope = Vec::new();
     for record in records.take_while(|record| meter.charge(RECORD_COPIES * record.len())) {
@@ -143,7 +147,7 @@ fn translate(loki: &LokiPayload, now_nanoseconds: u64, meter: &mut dyn MemoryMet
     OtlpPayload::plain(Signal::Logs, loki.entries(), Bytes::from(request))
 }
 
-fn record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord {
+fn log_record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord {
     let time = match u64::try_from(entry.timestamp_nanoseconds) {
         Ok(0) | Err(_) => now_nanoseconds,
         Ok(time) => time,
@@ -151,13 +155,13 @@ fn record(labels: &Labels, entry: &LokiEntry, now_nanoseconds: u64) -> LogRecord
     LogRecord {
         time_unix_nano: time,
         observed_time_unix_nano: now_nanoseconds,
-        body: Some(text(&entry.line)),
-        attributes: attributes(labels, entry),
+        body: Some(text_value(&entry.line)),
+        attributes: entry_attributes(labels, entry),
         ..LogRecord::default()
     }
 }
 
-fn attributes(labels: &Labels, entry: &LokiEntry) -> Vec<KeyValue> {
+fn entry_attributes(labels: &Labels, entry: &LokiEntry) -> Vec<KeyValue> {
     let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
     let hint = names.join(",");
     let mut attributes = IndexMap::with_capacity(names.len() + entry.metadata.len() + 3);
@@ -174,13 +178,13 @@ fn attributes(labels: &Labels, entry: &LokiEntry) -> Vec<KeyValue> {
     }
     let attributes = attributes.into_iter().map(|(key, value)| KeyValue {
         key: key.to_owned(),
-        value: Some(text(value)),
+        value: Some(text_value(value)),
         ..KeyValue::default()
     });
     attributes.collect()
 }
 
-fn text(text: &str) -> AnyValue {
+fn text_value(text: &str) -> AnyValue {
     AnyValue {
         value: Some(Value::StringValue(text.to_owned())),
     }
@@ -252,6 +256,7 @@ mod tests {
                 NOW,
             ),
         ];
+
         for (labels, timestamp, metadata, attributes, time) in cases {
             let entry = LokiEntry {
                 timestamp_nanoseconds: timestamp,
@@ -265,7 +270,9 @@ mod tests {
                 labels: labels.iter().copied().collect(),
                 entries: vec![entry.clone(), entry],
             };
-            let otlp = translate(&LokiPayload::new(vec![stream]), NOW, &mut protos::Unmetered);
+
+            let otlp =
+                translate_streams(&LokiPayload::new(vec![stream]), NOW, &mut protos::Unmetered);
             let body = otlp.bytes().unwrap();
             let counts = protos::check(Signal::Logs, &body, &protos::Budget::UNLIMITED);
             assert_eq!((otlp.items(), counts.unwrap().items), (2, 2));
@@ -275,12 +282,12 @@ mod tests {
                 .iter()
                 .map(|(key, value)| KeyValue {
                     key: (*key).to_owned(),
-                    value: Some(text(value)),
+                    value: Some(text_value(value)),
                     ..KeyValue::default()
                 })
                 .collect();
             assert_eq!(records[1].attributes, expected, "{labels:?}");
-            assert_eq!(records[1].body, Some(text("hello")));
+            assert_eq!(records[1].body, Some(text_value("hello")));
             assert_eq!(records[1].time_unix_nano, time);
             assert_eq!(records[1].observed_time_unix_nano, NOW);
         }
@@ -324,7 +331,7 @@ mod tests {
             entries: vec![entry; 1000],
         };
         let mut charged = ChargedBytes(0);
-        translate(&LokiPayload::new(vec![stream]), NOW, &mut charged);
+        translate_streams(&LokiPayload::new(vec![stream]), NOW, &mut charged);
         assert!(charged.0 > 2 * 1000 * 10_000);
     }
 }

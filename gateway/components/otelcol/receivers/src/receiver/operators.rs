@@ -219,7 +219,8 @@ pub(super) fn json(value: &Value) -> Result<Json, String> {
 /// Logs operator failures, rate-limited per operator.
 pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut PipelineState) {
     for failure in state.take_failures() {
-        let (operator, why) = (&failure.operator, &failure.source);
+        let operator = &failure.operator;
+        let why = &failure.source;
         if let Some(times) = failures.count(operator, Instant::now()) {
             tracing::warn!(
                 component,
@@ -251,7 +252,7 @@ mod tests {
         operators: Vec<Object>,
     }
 
-    fn read(text: &str) -> Result<OperatorPipeline, ConfigError> {
+    fn parse_pipeline(text: &str) -> Result<OperatorPipeline, ConfigError> {
         let text = format!("operators = {text}");
         pipeline(&decode::<OperatorsConfig>(&text).unwrap().operators)
     }
@@ -264,15 +265,15 @@ mod tests {
             }},
             { type = "add", field = "attributes.n", value = 1, unheard_of = true },
         ]"#;
-        let pipeline = read(text).unwrap();
+        let pipeline = parse_pipeline(text).unwrap();
         assert_eq!(pipeline.unknown(), ["add.unheard_of"]);
         let mut state = PipelineState::default();
         pipeline.process(LogEntry::new("2026-01-02 5", 0, (1, 1)), &mut state);
         let (entries, _) = state.ready(2);
         assert_eq!(entries[0].attributes["n"], Json::from(1));
         assert_eq!(entries[0].timestamp, Some(1_767_312_000_000_000_000));
-        let wrong = r#"[{ type = "noop" }, { type = "time_parser", parse_from = "timestamp" }]"#;
-        let error = read(wrong).unwrap_err();
+        let invalid = r#"[{ type = "noop" }, { type = "time_parser", parse_from = "timestamp" }]"#;
+        let error = parse_pipeline(invalid).unwrap_err();
         assert_eq!(error.index, 1);
         let why = error.source.to_string();
         assert!(why.contains("'parse_from' unrecognized prefix"), "{why}");

@@ -112,8 +112,8 @@ impl graph::Component for Component {
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().cluster();
         let _open = sharing.map(|sharing| tier.register_handler(self.ctx.id(), sharing));
-        let grpc = open(listeners, self.grpc()?).await?;
-        let http = open(listeners, self.http()?).await?;
+        let grpc = open_listener(listeners, self.grpc()?).await?;
+        let http = open_listener(listeners, self.http()?).await?;
         let cors = match &self.arguments.http {
             Some(http) => http.settings.cors_policy()?,
             None => CorsPolicy::default(),
@@ -138,7 +138,7 @@ impl graph::Component for Component {
 /// A configured server that is not listening yet.
 type Ready<S> = (ListenAddress, ServerConfig, S);
 
-async fn open<S>(
+async fn open_listener<S>(
     listeners: &ListenerRegistry,
     ready: Option<Ready<S>>,
 ) -> Result<Option<(Listener, ServerConfig, S)>, ComponentError> {
@@ -217,7 +217,7 @@ impl Component {
     fn sharing(&self, outputs: &SignalRouter) -> Option<Sharing> {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
-        let signals = signals.filter(|signal| !outputs.of(*signal).is_empty());
+        let signals = signals.filter(|signal| !outputs.for_signal(*signal).is_empty());
         let output = Arc::new(KeyedOutput {
             keys,
             cluster: self.ctx.services().cluster().clone(),

@@ -128,13 +128,15 @@ impl MetricsScraper for PostgresScraper {
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let (host, port) = host_and_port(&arguments.endpoint)?;
-        let (tls, is_unix) = (&arguments.tls, arguments.transport == SocketTransport::Unix);
+        let tls = &arguments.tls;
+        let is_unix = arguments.transport == SocketTransport::Unix;
         let directory = format!("/{}", host.trim_start_matches('/'));
         let mode = match (tls.insecure || is_unix, tls.insecure_skip_verify) {
             (true, _) => "disable",
             (false, true) => "require",
             (false, false) => "verify-full",
         };
+
         let source = DataSource::from_settings(&[
             ("host", if is_unix { directory.as_str() } else { host }),
             ("port", port),
@@ -145,6 +147,7 @@ impl MetricsScraper for PostgresScraper {
             ("sslcert", tls.cert_file.as_str()),
             ("sslkey", tls.key_file.as_str()),
         ])?;
+
         // A local address would be the same on every host.
         let instance = if is_unix || matches!(host, "localhost" | "127.0.0.1" | "::1") {
             format!("{}:{port}", hostname::get()?.to_string_lossy())
@@ -246,7 +249,8 @@ async fn run_queries(
 }
 
 fn record_row(group: &str, row: &NamedRow, identity: &[(&str, &str)], scrape: &mut Scrape) {
-    let (resource, mut attributes) = (scrape.resource(identity), Vec::new());
+    let resource = scrape.resource(identity);
+    let mut attributes = Vec::new();
     for (column, value) in row {
         match column.split_once(':') {
             Some(("resource", name)) => resource.set(name, value),
@@ -264,12 +268,12 @@ fn record_row(group: &str, row: &NamedRow, identity: &[(&str, &str)], scrape: &m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::polling::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build_scraper, format_scrape};
 
     #[test]
     fn columns_become_attributes_and_points() {
         let (_, mut scrape) =
-            build::<PostgresScraper>("username = \"a\"\npassword = \"b\"").unwrap();
+            build_scraper::<PostgresScraper>("username = \"a\"\npassword = \"b\"").unwrap();
         for (group, row) in [
             (
                 "table",
@@ -287,7 +291,7 @@ mod tests {
             record_row(group, &row.into(), &[], &mut scrape);
         }
         assert_lines(
-            &print(scrape),
+            &format_scrape(scrape),
             &[
                 "{postgresql.table.name=public.a} postgresql.rows{state=live} 3",
                 "postgresql.blocks_read{source=toast_hit} 0",

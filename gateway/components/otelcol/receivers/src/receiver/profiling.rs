@@ -91,7 +91,11 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let outputs = arguments.output.outputs(&ctx).of(Signal::Profiles).clone();
+        let outputs = arguments
+            .output
+            .outputs(&ctx)
+            .for_signal(Signal::Profiles)
+            .clone();
         Ok(Self {
             arguments,
             outputs,
@@ -105,16 +109,15 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let (sender, mut intervals) = mpsc::channel(1);
-        let (rate, interval) = (
-            self.arguments.samples_per_second,
-            self.arguments.reporter_interval,
-        );
+        let rate = self.arguments.samples_per_second;
+        let interval = self.arguments.reporter_interval;
         let variables = self.arguments.include_env_vars.clone();
         let stop_sampling = stop.clone();
         // The thread is detached, because reading a large binary must not delay a shutdown.
         std::thread::Builder::new()
             .name("profiling".to_owned())
-            .spawn(move || sample(rate, interval, &variables, &sender, &stop_sampling))?;
+            .spawn(move || run_sampler(rate, interval, &variables, &sender, &stop_sampling))?;
+
         let output = ScrapeOutput::new(&self.ctx, self.outputs.clone());
         let mut overdue = std::pin::pin!(async {
             stop.cancelled().await;
@@ -135,7 +138,9 @@ impl graph::Component for Component {
             }
             let (payload, health) = next.ok_or("the sampling thread has stopped")??;
             self.ctx.report(health);
-            let (count, bytes) = (payload.items, payload.body.len() as u64);
+
+            let count = payload.items;
+            let bytes = payload.body.len() as u64;
             let batch = Batch {
                 context: BatchContext::default(),
                 payload: payload.into(),
@@ -157,7 +162,7 @@ impl graph::Component for Component {
 }
 
 /// Samples until `stop` ends the last interval. An interval is extended while the channel is full.
-fn sample(
+fn run_sampler(
     rate: u32,
     interval: Duration,
     variables: &[String],
@@ -172,6 +177,7 @@ fn sample(
             return;
         }
     };
+
     let mut since = Instant::now();
     while !sender.is_closed() {
         let is_last = stop.is_cancelled();
@@ -186,6 +192,7 @@ fn sample(
                 duration: duration.as_nanos() as u64,
                 period: (Duration::from_secs(1) / rate).as_nanos() as u64,
             };
+
             let snapshot = profiler.take();
             let health = match snapshot.namespace_problem() {
                 Some(problem) => Health::unhealthy(problem),
@@ -194,7 +201,10 @@ fn sample(
                     snapshot.lost
                 )),
             };
-            permit.send(Ok((request::encode(&snapshot, times, variables), health)));
+            permit.send(Ok((
+                request::encode_snapshot(&snapshot, times, variables),
+                health,
+            )));
             if is_last {
                 return;
             }

@@ -129,6 +129,7 @@ impl Component {
             origin.as_deref().unwrap_or(&unknown),
             env!("CARGO_PKG_VERSION"),
         );
+
         let mut staged = match converted.points {
             0 => StagedWrites::nothing(),
             points => {
@@ -139,11 +140,12 @@ impl Component {
                 self.outputs.consume(batch).await?
             }
         };
+
         let Dropped {
             unnamed,
             incomplete,
         } = converted.dropped;
-        for (reason, items, words) in [
+        for (reason, items, message) in [
             ("unnamed", unnamed, "a series has no name"),
             (
                 "incomplete",
@@ -154,7 +156,7 @@ impl Component {
             staged
                 .effects
                 .dropped(self.ctx.id(), Signal::Metrics, &tenant, reason, items);
-            staged.reject(items, words);
+            staged.reject(items, message);
         }
         Ok(staged)
     }

@@ -136,6 +136,7 @@ impl Component {
         };
         let api = Api::<DynamicObject>::all_with(client, &resource);
         let mut events = watcher(api, config).default_backoff().boxed();
+
         let mut ticks = tokio::time::interval(HEALTH_INTERVAL);
         let mut listed = HashSet::new();
         let mut failure: Option<(Instant, Health)> = None;
@@ -151,6 +152,7 @@ impl Component {
                     continue;
                 }
             };
+
             if !matches!(event, Ok(Event::Init)) {
                 failure = None;
             }
@@ -169,6 +171,7 @@ impl Component {
                         Some(_) => !output.logs.is_empty(),
                         None => !output.metrics.is_empty(),
                     });
+
                     receivers.update(&uid, requests).await;
                     listed.insert(uid);
                 }
@@ -179,8 +182,8 @@ impl Component {
                     receivers.remove(&uid).await;
                 }
                 Err(error) => {
-                    let (component, message) =
-                        (&**self.ctx.id(), format!("failed to watch pods: {error}"));
+                    let component = &**self.ctx.id();
+                    let message = format!("failed to watch pods: {error}");
                     tracing::warn!(component, "{message}");
                     failure = Some((Instant::now(), Health::unhealthy(message)));
                 }

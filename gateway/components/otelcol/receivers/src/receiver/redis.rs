@@ -160,6 +160,7 @@ fn record_info(info: &str, run: &mut ServerRun, resource: &mut ScrapedResource) 
         }
         run.uptime = uptime;
     }
+
     resource.start_time = run.start_time;
     resource.set("redis.version", text("redis_version"));
     resource.record_group("info", &[], |key| PointValue::parse(text(key)));
@@ -171,6 +172,7 @@ fn record_info(info: &str, run: &mut ServerRun, resource: &mut ScrapedResource) 
         };
         resource.record("redis.role", 1_i64, &[("role", role)]);
     }
+
     for (name, list) in &fields {
         let read = |key: &str| PointValue::parse(list_value(list, key)?);
         if let Some(database) = name.strip_prefix("db") {
@@ -196,18 +198,18 @@ fn list_value<'a>(list: &'a str, key: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::polling::testing::{assert_lines, build, print};
+    use crate::polling::testing::{assert_lines, build_scraper, format_scrape};
 
     const ARGUMENTS: &str = "endpoint = \"redis:6379\"\nmetrics = {\"redis.cmd.latency\" = true}";
 
     #[test]
     fn info_becomes_metrics() {
-        let (_, mut scrape) = build::<RedisScraper>(ARGUMENTS).unwrap();
+        let (_, mut scrape) = build_scraper::<RedisScraper>(ARGUMENTS).unwrap();
         let info = "# Server\r\nredis_version:7.2.0\r\nused_cpu_sys:2\r\ndb3:keys=5,expires=1\r\n\
                     latency_percentiles_usec_get:p99.9=500000,p99=250000\r\n";
         record_info(info, &mut ServerRun::default(), scrape.resource(&[]));
         assert_lines(
-            &print(scrape),
+            &format_scrape(scrape),
             &[
                 "{redis.version=7.2.0} redis.cpu.time{state=sys} 2.0",
                 "redis.db.keys{db=3} 5",
@@ -218,7 +220,7 @@ mod tests {
 
     #[test]
     fn start_time_changes_only_when_the_server_restarts() {
-        let (_, mut scrape) = build::<RedisScraper>(ARGUMENTS).unwrap();
+        let (_, mut scrape) = build_scraper::<RedisScraper>(ARGUMENTS).unwrap();
         let mut run = ServerRun::default();
         let [first, second, restarted] =
             [("a", 9000), ("a", 9010), ("b", 1)].map(|(id, uptime)| {

@@ -44,7 +44,7 @@ use support::clock;
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, ReceivedRequest, RouteHandler},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
 };
 
 /// The resource attribute for the client's token.
@@ -52,7 +52,7 @@ const TOKEN: &str = "com.splunk.hec.access_token";
 
 /// Arguments of `otelcol.receiver.splunkhec`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8088")]
@@ -181,7 +181,8 @@ impl RouteHandler for HecHandler {
         head: &Parts,
         body: Incoming,
     ) -> Result<HttpResponse, Box<HttpResponse>> {
-        let (path, health) = (head.uri.path(), &*self.arguments.health_path);
+        let path = head.uri.path();
+        let health = &*self.arguments.health_path;
         if path == health || path.strip_prefix(health) == Some("/1.0") {
             return Ok(hec_response(StatusCode::OK, "HEC is healthy", 17, None));
         }
@@ -190,30 +191,31 @@ impl RouteHandler for HecHandler {
             return Ok(plain(StatusCode::OK, ""));
         }
         if head.method != Method::POST {
-            let mut answer = hec_response(
+            let mut response = hec_response(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "Only POST is supported",
                 6,
                 None,
             );
             let post = HeaderValue::from_static("POST");
-            answer.headers_mut().insert(header::ALLOW, post);
-            return Err(Box::new(answer));
+            response.headers_mut().insert(header::ALLOW, post);
+            return Err(Box::new(response));
         }
+
         let codec = self.ingest.codec(&head.headers)?;
         let parse_failure = ParseFailure::default();
         let raw = &*self.arguments.raw_path;
-        let taken = if matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
+        let result = if matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
             self.check_output(Signal::Logs)?;
             let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
-            let taken = self
+            let result = self
                 .ingest
                 .ingest_request(Signal::Logs, form, codec, head, body)
                 .await;
-            taken.map(drop)
+            result.map(drop)
         } else {
             let outputs = &self.ingest.admission.outputs;
-            let first = if outputs.of(Signal::Logs).is_empty() {
+            let first = if outputs.for_signal(Signal::Logs).is_empty() {
                 Signal::Metrics
             } else {
                 Signal::Logs
@@ -227,7 +229,8 @@ impl RouteHandler for HecHandler {
                 Err(refusal) => Err(refusal),
             }
         };
-        Ok(match (taken, parse_failure.get()) {
+
+        Ok(match (result, parse_failure.get()) {
             (Ok(()), _) => hec_response(StatusCode::OK, "Success", 0, None),
             (Err(_), Some(failure)) => {
                 let event = Some(failure.event()).filter(|_| failure.code() != 5);
@@ -241,7 +244,7 @@ impl RouteHandler for HecHandler {
             (Err(refusal), None) if refusal.reason == AcceptedBatch::OVER_LIMIT => {
                 hec_response(StatusCode::BAD_REQUEST, &refusal.message, 6, None)
             }
-            (Err(refusal), None) => refuse(&refusal),
+            (Err(refusal), None) => refusal_response(&refusal),
         })
     }
 }
@@ -272,20 +275,25 @@ impl HecHandler {
             _ => Signal::Logs,
         };
         let outputs = &self.ingest.admission.outputs;
-        let is_taken = !outputs.of(second).is_empty();
-        let again = is_taken.then(|| self.ingest.again(&received)).transpose()?;
+        let is_routed = !outputs.for_signal(second).is_empty();
+        let again = is_routed
+            .then(|| self.ingest.again(&received))
+            .transpose()?;
+
         let has_others = Arc::<AtomicBool>::default();
         let form = |signal: Signal, has_others: Arc<AtomicBool>| {
-            let (options, parse_failure) = (options.clone(), parse_failure.clone());
+            let options = options.clone();
+            let parse_failure = parse_failure.clone();
             BodyFormat::Other(Arc::new(move |body, budget| {
                 let events = splunk::events(signal, body, &options, budget);
                 let events = events.map_err(|failure| record_failure(&parse_failure, failure))?;
-                let (mut dropped, mut reason) = (events.dropped, events.reason);
+                let mut dropped = events.dropped;
+                let mut reason = events.reason;
                 // The body is translated once per signal, and each pass sees the invalid events.
                 if signal == first {
                     dropped += events.invalid;
                 }
-                if events.has_others && !is_taken {
+                if events.has_others && !is_routed {
                     let error =
                         FormatError::new(format!("the request has events other than {signal}"));
                     if events.body.is_empty() {
@@ -302,6 +310,7 @@ impl HecHandler {
                 })
             }))
         };
+
         let accepted = self
             .ingest
             .submit(first, form(first, has_others.clone()), received)
@@ -330,8 +339,8 @@ impl HecHandler {
         };
         let time = get("time").map(|text| {
             let why = "Invalid data format";
-            let answer = || Box::new(hec_response(StatusCode::BAD_REQUEST, why, 6, None));
-            splunk::nanoseconds(&text).ok_or_else(answer)
+            let bad_request = || Box::new(hec_response(StatusCode::BAD_REQUEST, why, 6, None));
+            splunk::nanoseconds(&text).ok_or_else(bad_request)
         });
         let time = time.transpose()?;
         let names = ["host", "source", "sourcetype", "index"];
@@ -377,14 +386,14 @@ fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>)
     if let Some(event) = event {
         body["invalid-event-number"] = event.into();
     }
-    let mut answer = plain(status, body.to_string());
+    let mut response = plain(status, body.to_string());
     let kind = HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(header::CONTENT_TYPE, kind);
-    answer
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
 }
 
 /// Builds the response for a refusal that is not a parse failure.
-fn refuse(refusal: &Refusal) -> HttpResponse {
+fn refusal_response(refusal: &Refusal) -> HttpResponse {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, 9),
         RefusalKind::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, 9),
@@ -393,7 +402,7 @@ fn refuse(refusal: &Refusal) -> HttpResponse {
         RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, 3),
         RefusalKind::Denied => (StatusCode::FORBIDDEN, 4),
     };
-    let mut answer = hec_response(status, &refusal.message, code, None);
-    delay(&mut answer, refusal);
-    answer
+    let mut response = hec_response(status, &refusal.message, code, None);
+    delay(&mut response, refusal);
+    response
 }

@@ -41,7 +41,7 @@ use super::{
     entry_settings::EntrySettings,
     lines::{LineListener, LineSettings},
     operators::{MultilineBlock, RetryOnFailure, TextEncoding, WhitespaceTrimming, pipeline},
-    tcplog::{check_address, check_log_size, encryption},
+    tcplog::{check_address, check_log_size, load_tls},
 };
 
 /// Arguments of `otelcol.receiver.syslog`.
@@ -263,6 +263,7 @@ impl Arguments {
             OnError::Drop => "drop",
             OnError::DropQuiet => "drop_quiet",
         };
+
         for (name, value) in [
             ("type", text("syslog_parser")),
             ("protocol", text(protocol)),
@@ -334,7 +335,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
-        encryption(tls)?;
+        load_tls(tls)?;
         Ok(Self { arguments, ctx })
     }
 
@@ -347,20 +348,22 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (arguments, ctx) = (&self.arguments, &self.ctx);
+        let arguments = &self.arguments;
+        let ctx = &self.ctx;
         let open = async |address| ctx.services().listeners().open(&address).await;
         let tcp = match &arguments.tcp {
             None => None,
             Some(tcp) => {
                 let bytes_max = usize::try_from(tcp.max_log_size.bytes()).unwrap_or(usize::MAX);
                 let settings = arguments.settings(&tcp.lines, bytes_max, false)?;
-                let encryption = encryption(tcp.tls.as_ref())?;
+                let encryption = load_tls(tcp.tls.as_ref())?;
                 let listener =
                     LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
                 let socket = open(ListenAddress::Tcp(tcp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket, tcp.max_connections))
             }
         };
+
         let udp = match &arguments.udp {
             None => None,
             Some(udp) => {
@@ -372,6 +375,7 @@ impl graph::Component for Component {
                 Some((Arc::new(listener), socket))
             }
         };
+
         let connections = async {
             if let Some((listener, socket, max_connections)) = tcp {
                 socket_listener::serve(listener, socket, max_connections, stop.clone()).await;
@@ -412,6 +416,7 @@ mod tests {
             (arguments.protocol, arguments.on_error),
             (SyslogProtocol::Rfc5424, OnError::Send)
         );
+
         for (text, words) in [
             ("", "tcp"),
             ("udp {\nlisten_address = \"x\"\n}", "host:port"),

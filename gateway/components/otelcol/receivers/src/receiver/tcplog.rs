@@ -111,7 +111,7 @@ pub(super) fn check_address(address: &str) -> Result<(), ListenerError> {
 }
 
 /// Loads the TLS settings.
-pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<ServerTlsHandle, ComponentError> {
+pub(super) fn load_tls(tls: Option<&ServerTlsBlock>) -> Result<ServerTlsHandle, ComponentError> {
     let tls = tls.map(|tls| tls.server_with_alpn(&[])).transpose()?;
     Ok(tls.into())
 }
@@ -156,7 +156,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
-        encryption(arguments.tls.as_ref())?;
+        load_tls(arguments.tls.as_ref())?;
         arguments.settings()?;
         Ok(Self { arguments, ctx })
     }
@@ -170,9 +170,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (arguments, ctx) = (&self.arguments, &self.ctx);
+        let arguments = &self.arguments;
+        let ctx = &self.ctx;
         let address = ListenAddress::Tcp(arguments.listen_address.clone());
-        let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
+        let settings = arguments.settings()?;
+        let encryption = load_tls(arguments.tls.as_ref())?;
         let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
         let socket = ctx.services().listeners().open(&address).await?;
         socket_listener::serve(Arc::new(listener), socket, arguments.max_connections, stop).await;

@@ -28,13 +28,13 @@ use support::clock;
 use super::{
     admission::BodyFormat,
     http::{HttpIngest, RouteHandler, content_type},
-    http_component::{HttpComponent, HttpReceiver, check},
+    http_component::{HttpComponent, HttpReceiver, check_address},
     spans::SpanRouteHandler,
 };
 
 /// Arguments of `otelcol.receiver.zipkin`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = check)]
+#[arguments(validate = check_address)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:9411")]
@@ -77,19 +77,19 @@ impl HttpReceiver for Arguments {
         SpanRouteHandler {
             ingest,
             path: None,
-            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(form(head, &self)),
+            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(body_format(head, &self)),
         }
     }
 }
 
 /// Returns the translator for a request.
-fn form(head: &Parts, arguments: &Arguments) -> BodyFormat {
+fn body_format(head: &Parts, arguments: &Arguments) -> BodyFormat {
     let Arguments {
         parse_string_tags,
         current_attribute_names,
         ..
     } = *arguments;
-    let format = format(head.uri.path(), &head.headers);
+    let format = detect_format(head.uri.path(), &head.headers);
     BodyFormat::Other(Arc::new(move |body, budget| {
         let options = Options {
             parse_string_tags,
@@ -126,7 +126,7 @@ fn rename_keys(attributes: &mut protos::edit::AttributeList<'_>) {
     }
 }
 
-fn format(path: &str, headers: &HeaderMap) -> Format {
+fn detect_format(path: &str, headers: &HeaderMap) -> Format {
     let kind = content_type(headers).unwrap_or_default();
     if path.contains("api/v1/spans") {
         if kind == "application/x-thrift" {
@@ -162,7 +162,7 @@ mod tests {
         ] {
             let kind = (CONTENT_TYPE, HeaderValue::from_static(kind));
             assert_eq!(
-                format(path, &HeaderMap::from_iter([kind])),
+                detect_format(path, &HeaderMap::from_iter([kind])),
                 expected,
                 "{path}"
             );

@@ -167,6 +167,7 @@ impl SendingQueue {
                 QueueSizeUnit::Items => QueueSize::Items(size),
                 QueueSizeUnit::Bytes => QueueSize::Bytes(size),
             });
+
         Some(QueueSettings {
             size,
             budget: QueueBudget {
@@ -229,6 +230,7 @@ impl SendingQueue {
         if !self.enabled {
             return Ok(());
         }
+
         if !(1..=CONSUMERS_MAX).contains(&self.num_consumers) {
             return Err(ArgumentError::new(
                 "num_consumers",
@@ -244,6 +246,7 @@ impl SendingQueue {
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
             return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
+
         if self.waits_for_room()
             && matches!(
                 self.on_full,

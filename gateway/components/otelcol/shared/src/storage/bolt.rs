@@ -57,7 +57,7 @@ impl BoltBucket {
         let metas = PAGE_BYTES.into_iter().flat_map(|bytes| [0, bytes]);
         let metas = metas.filter_map(|at| BoltMeta::read(&file, at));
         let Some(meta) = metas.max_by_key(|meta| meta.transaction) else {
-            return Err(corrupt("no valid bbolt meta page"));
+            return Err(corruption_error("no valid bbolt meta page"));
         };
         let pages = PageReader {
             file,
@@ -70,7 +70,7 @@ impl BoltBucket {
         if kind & IS_BUCKET == 0 {
             return Ok(None);
         }
-        let root = match (long(&bucket, 0)?, bucket.get(HEADER_BYTES..)) {
+        let root = match (read_u64(&bucket, 0)?, bucket.get(HEADER_BYTES..)) {
             // Small buckets are stored inline, with root page 0.
             (0, Some(page)) => BoltPage(page.to_vec()),
             (root, _) => pages.read(root)?,
@@ -93,10 +93,10 @@ impl PageReader {
         let at = number.saturating_mul(self.page_bytes);
         let mut header = [0; HEADER_BYTES];
         self.file.read_exact_at(&mut header, at)?;
-        let more = u64::from(short(&header, 12)?);
+        let more = u64::from(read_u32(&header, 12)?);
         let bytes = (more + 1).saturating_mul(self.page_bytes);
         if bytes > self.file.metadata()?.len().saturating_sub(at) {
-            return Err(corrupt("a page extends past the end of the file"));
+            return Err(corruption_error("a page extends past the end of the file"));
         }
         let mut page = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut page, at)?;
@@ -107,14 +107,19 @@ impl PageReader {
     fn find(&self, mut page: BoltPage, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
         for _ in 0..DEPTH_MAX {
             let kind = page.kind()?;
-            let place = page.place(key, kind)?;
+            let index = page.partition_point(key, kind)?;
             match kind {
-                IS_LEAF => return page.value(place, key),
+                IS_LEAF => return page.value(index, key),
                 // The first child also covers keys before its own.
-                _ => page = self.read(long(&page.0, entry(place.saturating_sub(1)) + 8)?)?,
+                _ => {
+                    page = self.read(read_u64(
+                        &page.0,
+                        entry_offset(index.saturating_sub(1)) + 8,
+                    )?)?
+                }
             }
         }
-        Err(corrupt("the bbolt B+tree is too deep"))
+        Err(corruption_error("the bbolt B+tree is too deep"))
     }
 }
 
@@ -123,7 +128,7 @@ impl BoltPage {
         let bytes = self.0.get(8..10).and_then(|bytes| bytes.try_into().ok());
         match bytes.map(u16::from_le_bytes) {
             Some(kind @ (IS_BRANCH | IS_LEAF)) => Ok(kind),
-            _ => Err(corrupt("unexpected bbolt page type")),
+            _ => Err(corruption_error("unexpected bbolt page type")),
         }
     }
 
@@ -133,19 +138,21 @@ impl BoltPage {
     }
 
     /// Returns an entry's key and the bytes that follow it.
-    fn key(&self, place: usize, kind: u16) -> io::Result<(&[u8], &[u8])> {
-        let at = entry(place);
+    fn key(&self, index: usize, kind: u16) -> io::Result<(&[u8], &[u8])> {
+        let at = entry_offset(index);
         // Leaf entries start with flags.
         let numbers = if kind == IS_LEAF { at + 4 } else { at };
-        let (begins, length) = (short(&self.0, numbers)?, short(&self.0, numbers + 4)?);
+        let begins = read_u32(&self.0, numbers)?;
+        let length = read_u32(&self.0, numbers + 4)?;
         let rest = self.0.get(at + begins as usize..);
         let found = rest.and_then(|rest| rest.split_at_checked(length as usize));
-        found.ok_or_else(|| corrupt("a key extends past the end of its page"))
+        found.ok_or_else(|| corruption_error("a key extends past the end of its page"))
     }
 
     /// Returns the number of entries with a key less than or equal to `key`.
-    fn place(&self, key: &[u8], kind: u16) -> io::Result<usize> {
-        let (mut from, mut to) = (0, self.entries());
+    fn partition_point(&self, key: &[u8], kind: u16) -> io::Result<usize> {
+        let mut from = 0;
+        let mut to = self.entries();
         while from < to {
             let middle = from + (to - from) / 2;
             if self.key(middle, kind)?.0 <= key {
@@ -157,18 +164,19 @@ impl BoltPage {
         Ok(from)
     }
 
-    fn value(&self, place: usize, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
-        let Some(place) = place.checked_sub(1) else {
+    fn value(&self, index: usize, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
+        let Some(index) = index.checked_sub(1) else {
             return Ok(None);
         };
-        let (found, rest) = self.key(place, IS_LEAF)?;
+        let (found, rest) = self.key(index, IS_LEAF)?;
         if found != key {
             return Ok(None);
         }
-        let at = entry(place);
-        let value = rest.get(..short(&self.0, at + 12)? as usize);
-        let value = value.ok_or_else(|| corrupt("a value extends past the end of its page"))?;
-        Ok(Some((short(&self.0, at)?, value.to_vec())))
+        let at = entry_offset(index);
+        let value = rest.get(..read_u32(&self.0, at + 12)? as usize);
+        let value =
+            value.ok_or_else(|| corruption_error("a value extends past the end of its page"))?;
+        Ok(Some((read_u32(&self.0, at)?, value.to_vec())))
     }
 }
 
@@ -178,43 +186,43 @@ impl BoltMeta {
         let mut page = [0; HEADER_BYTES + 64];
         file.read_exact_at(&mut page, at).ok()?;
         let page = &page[HEADER_BYTES..];
-        let is_one = (short(page, 0).ok()?, short(page, 4).ok()?) == (MAGIC, VERSION);
+        let is_one = (read_u32(page, 0).ok()?, read_u32(page, 4).ok()?) == (MAGIC, VERSION);
         // 64-bit FNV-1a.
         let sum = page[..56]
             .iter()
             .fold(0xCBF2_9CE4_8422_2325_u64, |sum, byte| {
                 (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01B3)
             });
-        (is_one && sum == long(page, 56).ok()?).then_some(Self {
-            page_bytes: u64::from(short(page, 8).ok()?),
-            root: long(page, 16).ok()?,
-            transaction: long(page, 48).ok()?,
+        (is_one && sum == read_u64(page, 56).ok()?).then_some(Self {
+            page_bytes: u64::from(read_u32(page, 8).ok()?),
+            root: read_u64(page, 16).ok()?,
+            transaction: read_u64(page, 48).ok()?,
         })
     }
 }
 
 /// The offset of an entry in a page.
-fn entry(place: usize) -> usize {
-    HEADER_BYTES + place * ENTRY_BYTES
+fn entry_offset(index: usize) -> usize {
+    HEADER_BYTES + index * ENTRY_BYTES
 }
 
-fn short(bytes: &[u8], at: usize) -> io::Result<u32> {
+fn read_u32(bytes: &[u8], at: usize) -> io::Result<u32> {
     let found = bytes
         .get(at..at + 4)
         .and_then(|bytes| bytes.try_into().ok());
     let found = found.map(u32::from_le_bytes);
-    found.ok_or_else(|| corrupt("a page is too short"))
+    found.ok_or_else(|| corruption_error("a page is too short"))
 }
 
-fn long(bytes: &[u8], at: usize) -> io::Result<u64> {
+fn read_u64(bytes: &[u8], at: usize) -> io::Result<u64> {
     let found = bytes
         .get(at..at + 8)
         .and_then(|bytes| bytes.try_into().ok());
     let found = found.map(u64::from_le_bytes);
-    found.ok_or_else(|| corrupt("a page is too short"))
+    found.ok_or_else(|| corruption_error("a page is too short"))
 }
 
-fn corrupt(how: &str) -> io::Error {
+fn corruption_error(how: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("the storage file is corrupt: {how}"),

@@ -53,7 +53,7 @@ pub struct KnownFiles(Vec<KnownFile>);
 
 impl KnownFiles {
     /// Loads the offsets stored for the component `id` in a storage directory.
-    pub fn left_in(folder: Option<&Path>, id: &str) -> Self {
+    pub fn left_in(directory: Option<&Path>, id: &str) -> Self {
         let kinds = ["filelog", "file_log"];
         let mut known = Vec::new();
         let mut add = |path: &Path, files: io::Result<Vec<KnownFile>>| match files {
@@ -66,10 +66,10 @@ impl KnownFiles {
                 );
             }
         };
-        if let Some(folder) = folder {
-            match find_storage_files(folder, "receiver", &kinds, id, "") {
+        if let Some(directory) = directory {
+            match find_storage_files(directory, "receiver", &kinds, id, "") {
                 Ok(paths) => paths.iter().for_each(|path| add(path, Self::read(path))),
-                Err(error) => add(folder, Err(error)),
+                Err(error) => add(directory, Err(error)),
             }
         }
         Self(known)
@@ -129,16 +129,16 @@ mod tests {
 
     #[test]
     fn matches_files_by_fingerprint() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let packed = include_bytes!("known_files/collector-0.158.gz");
         let mut left = Vec::new();
         flate2::read::GzDecoder::new(&packed[..])
             .read_to_end(&mut left)
             .unwrap();
-        std::fs::write(folder.path().join("receiver_filelog_apps"), left).unwrap();
-        let known = KnownFiles::left_in(Some(folder.path()), "otelcol.receiver.filelog.apps");
+        std::fs::write(directory.path().join("receiver_filelog_apps"), left).unwrap();
+        let known = KnownFiles::left_in(Some(directory.path()), "otelcol.receiver.filelog.apps");
         let log = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             File::create(&path)
                 .unwrap()
                 .write_all(text.as_bytes())
@@ -155,7 +155,7 @@ mod tests {
         let list = b"1\n{\"Fingerprint\":{\"first_bytes\":\"b25seSBi\"},\"Offset\":5}\n";
         let before = KnownFiles(of_json(list).unwrap());
         assert_eq!(before.offset(&log("b.log", "only b\n")), Some(5));
-        let none = KnownFiles::left_in(Some(folder.path()), "otelcol.receiver.filelog.other");
+        let none = KnownFiles::left_in(Some(directory.path()), "otelcol.receiver.filelog.other");
         assert_eq!(none.offset(&log("b.log", "only b\n")), None);
     }
 }

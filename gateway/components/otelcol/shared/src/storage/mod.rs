@@ -18,13 +18,13 @@ const BUCKET: &str = "default";
 /// # Errors
 /// Fails if the directory is unreadable.
 fn find_storage_files(
-    folder: &Path,
+    directory: &Path,
     what: &str,
     kinds: &[&str],
     id: &str,
     ending: &str,
 ) -> io::Result<Vec<PathBuf>> {
-    let files = match fs::read_dir(folder) {
+    let files = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         files => files?,
     };
@@ -36,7 +36,7 @@ fn find_storage_files(
         let is_its = |kind: &&str| {
             let name = name.and_then(|name| name.strip_prefix('_')?.strip_prefix(*kind));
             let name = name.and_then(|name| name.strip_prefix('_')?.strip_suffix(ending));
-            name.is_some_and(|name| belongs(name, id))
+            name.is_some_and(|name| belongs_to(name, id))
         };
         if kinds.iter().any(is_its) {
             found.push(file.path());
@@ -49,7 +49,7 @@ fn find_storage_files(
 /// Whether a storage name belongs to the component `id`. Alloy uses the full ID. The Collector uses
 /// the optional name after the slash, which `corten convert` turns into a label that starts with
 /// `default`.
-fn belongs(name: &str, id: &str) -> bool {
+fn belongs_to(name: &str, id: &str) -> bool {
     let label = id.rsplit('.').next().unwrap_or_default();
     if name == file_name(id) || name == file_name(label) {
         return true;
@@ -128,17 +128,25 @@ mod tests {
             ("apps", "otelcol.receiver.filelog.default", false),
             ("other", "otelcol.receiver.filelog.default_apps", false),
         ] {
-            assert_eq!(belongs(name, id), expected, "{name} {id}");
+            assert_eq!(belongs_to(name, id), expected, "{name} {id}");
         }
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("exporter_otlphttp_to-me_logs");
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("exporter_otlphttp_to-me_logs");
         fs::write(&path, "").unwrap();
-        fs::write(folder.path().join("exporter_otlphttp_to-me_traces"), "").unwrap();
-        let left = |folder| {
+        fs::write(directory.path().join("exporter_otlphttp_to-me_traces"), "").unwrap();
+        let left = |directory| {
             let id = "otelcol.exporter.otlphttp.default_to_me";
-            find_storage_files(folder, "exporter", &["otlphttp", "otlp_http"], id, "_logs").unwrap()
+            find_storage_files(
+                directory,
+                "exporter",
+                &["otlphttp", "otlp_http"],
+                id,
+                "_logs",
+            )
+            .unwrap()
         };
-        assert_eq!(left(folder.path()), [path]);
-        assert!(left(&folder.path().join("nowhere")).is_empty());
+        assert_eq!(left(directory.path()), [path]);
+        assert!(left(&directory.path().join("nowhere")).is_empty());
     }
 }

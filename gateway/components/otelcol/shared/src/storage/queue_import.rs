@@ -80,12 +80,13 @@ impl QueueImporter<'_> {
 
     /// Imports all queues, then waits forever.
     async fn import(&self) -> Infallible {
-        if let Some(folder) = self.folder {
+        if let Some(directory) = self.folder {
             for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
                 let ending = format!("_{signal}");
-                match find_storage_files(folder, "exporter", self.kinds, self.ctx.id(), &ending) {
+                match find_storage_files(directory, "exporter", self.kinds, self.ctx.id(), &ending)
+                {
                     Ok(paths) => self.queues(signal, &paths).await,
-                    Err(error) => self.log_failure(folder, &error.to_string()),
+                    Err(error) => self.log_failure(directory, &error.to_string()),
                 }
             }
         }
@@ -101,7 +102,8 @@ impl QueueImporter<'_> {
     }
 
     fn log_failure(&self, path: &Path, why: &str) {
-        let (component, path) = (self.ctx.id(), path.display());
+        let component = self.ctx.id();
+        let path = path.display();
         tracing::error!(%component, "failed to import the queue in {path}: {why}");
     }
 
@@ -109,33 +111,37 @@ impl QueueImporter<'_> {
         let Some(queue) = self.open(path).await.map_err(|error| error.to_string())? else {
             return Ok(());
         };
-        let log = self.ctx.services().wal();
-        let positions = PositionStore::open(log, self.ctx.id(), ["unsent"]).await?;
+
+        let wal = self.ctx.services().wal();
+        let positions = PositionStore::open(wal, self.ctx.id(), ["unsent"]).await?;
         let key = xxh64(path.as_os_str().as_encoded_bytes(), 0).max(1);
-        let position = positions.of(key)?;
-        let taken = position.get().map_or(0, |[taken]| taken);
+        let position = positions.for_key(key)?;
+        let imported = position.get().map_or(0, |[imported]| imported);
+
         let mut items = 0;
-        for (place, number) in (1..)
+        for (ordinal, number) in (1..)
             .zip(&queue.requests)
-            .skip(usize::try_from(taken).unwrap_or(usize::MAX))
+            .skip(usize::try_from(imported).unwrap_or(usize::MAX))
         {
             let request = queue.request(*number).map_err(|error| error.to_string())?;
-            let notes = position.to([place]);
-            match request.map(|body| batch(signal, body)) {
+            let notes = position.to([ordinal]);
+            match request.map(|body| to_batch(signal, body)) {
                 Some(Ok(batch)) => {
                     items += batch.items();
                     self.submit(batch, notes).await;
                 }
                 Some(Err(why)) => {
                     tracing::error!(path = %path.display(), number, "skipping a queued request: {why}");
-                    position.set([place]);
+                    position.set([ordinal]);
                 }
                 // The request was sent, but the queue's metadata was not updated.
-                None => position.set([place]),
+                None => position.set([ordinal]),
             }
         }
+
         if items > 0 {
-            let (component, path) = (self.ctx.id(), path.display());
+            let component = self.ctx.id();
+            let path = path.display();
             tracing::info!(%component, %signal, items, "imported unsent data from {path}");
         }
         Ok(())
@@ -151,7 +157,8 @@ impl QueueImporter<'_> {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if !has_logged {
-                        let (component, path) = (self.ctx.id(), path.display());
+                        let component = self.ctx.id();
+                        let path = path.display();
                         tracing::warn!(%component, "{path} is in use by another process; it will be imported when \
                              that process exits");
                     }
@@ -167,8 +174,8 @@ impl QueueImporter<'_> {
     async fn submit(&self, batch: Batch, notes: Vec<(wal::PersistentCounter, u64)>) {
         let intake = Intake::behind_backlog(self.ctx);
         loop {
-            let taken = intake.submit_noting(self.to, batch.clone(), notes.clone());
-            let refusal = match taken.await {
+            let submitted = intake.submit_noting(self.to, batch.clone(), notes.clone());
+            let refusal = match submitted.await {
                 Ok(_) => return,
                 Err(refusal) => refusal,
             };
@@ -178,9 +185,12 @@ impl QueueImporter<'_> {
                     sleep(retry_after).await;
                 }
                 _ => {
-                    let (component, items) = (self.ctx.id(), batch.items());
+                    let component = self.ctx.id();
+                    let items = batch.items();
                     tracing::error!(%component, items, "dropping an imported request: {refusal}");
-                    notes.iter().for_each(|(tally, change)| tally.add(*change));
+                    notes
+                        .iter()
+                        .for_each(|(counter, change)| counter.add(*change));
                     return;
                 }
             }
@@ -253,7 +263,7 @@ impl QueueMetadata {
     }
 }
 
-fn batch(signal: Signal, body: Bytes) -> Result<Batch, String> {
+fn to_batch(signal: Signal, body: Bytes) -> Result<Batch, String> {
     let counts =
         protos::check(signal, &body, &Budget::UNLIMITED).map_err(|error| error.to_string())?;
     Ok(Batch {

@@ -289,7 +289,7 @@ pub struct HealthCheck {
 
 impl DatabaseInstance {
     fn check(&self) -> Result<(), ArgumentError> {
-        source(&self.data_source_name).map(drop)
+        parse_source(&self.data_source_name).map(drop)
     }
 }
 
@@ -343,12 +343,13 @@ impl QuerySamples {
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
-        let (statement, wait) = (self.sample_min_duration, self.wait_event_min_duration);
+        let statement = self.sample_min_duration;
+        let wait = self.wait_event_min_duration;
         let why = "is above sample_min_duration: queries with a duration between the two are \
              reported without wait events";
         let is_odd = !statement.is_zero() && wait > statement;
-        let wrong = ("wait_event_min_duration", why.to_owned());
-        is_odd.then_some(wrong).into_iter().collect()
+        let warning = ("wait_event_min_duration", why.to_owned());
+        is_odd.then_some(warning).into_iter().collect()
     }
 }
 
@@ -358,7 +359,7 @@ impl HealthCheck {
     }
 }
 
-fn source(name: &Secret) -> Result<DataSource, ArgumentError> {
+fn parse_source(name: &Secret) -> Result<DataSource, ArgumentError> {
     DataSource::parse(name.expose()).map_err(|error| ArgumentError::new("data_source_name", error))
 }
 
@@ -373,8 +374,9 @@ impl Arguments {
                 let why = "and the block prometheus_exporter are mutually exclusive: metrics come from one exporter";
                 return Err(ArgumentError::new("targets", why));
             }
-            return source(&self.data_source_name).map(drop);
+            return parse_source(&self.data_source_name).map(drop);
         }
+
         let alone = [
             (
                 "data_source_name",
@@ -387,12 +389,12 @@ impl Arguments {
             let why = "cannot be combined with database_instance blocks";
             return Err(ArgumentError::new(name, why));
         }
-        let (mut names, mut instances) = (BTreeSet::new(), BTreeSet::new());
+
+        let mut names = BTreeSet::new();
+        let mut instances = BTreeSet::new();
         for database in &self.databases {
-            let (name, instance) = (
-                &database.name,
-                source(&database.data_source_name)?.instance(),
-            );
+            let name = &database.name;
+            let instance = parse_source(&database.data_source_name)?.instance();
             if !names.insert(name) {
                 return Err(ArgumentError::new(
                     "database_instance",
@@ -410,7 +412,7 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
-        let mut found = self.choice().warnings();
+        let mut warnings = self.choice().warnings();
         let changes = [
             (
                 "setup_actors",
@@ -423,12 +425,13 @@ impl Arguments {
                 self.query_samples.auto_enable_setup_consumers,
             ),
         ];
+
         let is_allowed = self.allow_update_performance_schema_settings;
         for (block, name, _) in changes
             .into_iter()
             .filter(|(.., is_set)| *is_set && !is_allowed)
         {
-            found.push((block, format!("ignores {name}: {ALLOWING} is not set")));
+            warnings.push((block, format!("ignores {name}: {ALLOWING} is not set")));
         }
         if self
             .prometheus_exporter
@@ -436,9 +439,9 @@ impl Arguments {
             .is_some_and(exporter::Arguments::has_source)
         {
             let why = "ignores its own data_source_name and uses this component's servers";
-            found.push(("prometheus_exporter", why.to_owned()));
+            warnings.push(("prometheus_exporter", why.to_owned()));
         }
-        found
+        warnings
     }
 
     fn choice(&self) -> CollectorSelection<'_> {
@@ -480,13 +483,16 @@ impl Arguments {
             sorts_waits: samples.enable_pre_classified_wait_events,
             sets_up: sets_up.then_some(samples.setup_consumers_check_interval),
         };
+
         let plans = &self.explain_plans;
         let plans = ExplainPlanOptions {
             interval: plans.collect_interval,
             ratio: plans.per_collect_ratio,
             lookback: plans.initial_lookback,
         };
-        let (details, locks, actors) = (&self.query_details, &self.locks, &self.setup_actors);
+        let details = &self.query_details;
+        let locks = &self.locks;
+        let actors = &self.setup_actors;
         let statements = (details.collect_interval, details.statements_limit);
         let locks = (locks.collect_interval, locks.threshold);
         let actors = (
@@ -495,6 +501,7 @@ impl Arguments {
         );
         let schema = self.schema_details.collect_interval;
         let consumers = self.setup_consumers.collect_interval;
+
         MysqlObserverOptions {
             source,
             provider: provider.and_then(CloudProvider::provider),
@@ -532,11 +539,11 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut databases = Vec::new();
         for (name, secret, provider) in arguments.servers() {
-            let source = source(secret)?;
+            let source = parse_source(secret)?;
             let exporter = match arguments.prometheus_exporter.clone() {
                 _ if !arguments.targets.is_empty() => None,
-                Some(exporter) => Some(exporter.of(source.clone())),
-                None => Some(exporter::usual(source.clone())),
+                Some(exporter) => Some(exporter.into_collector(source.clone())),
+                None => Some(exporter::default_collector(source.clone())),
             };
             let observer =
                 ObservedServer::new(arguments.options(source.clone(), provider), exporter);
@@ -612,7 +619,7 @@ mod tests {
         let names: Vec<&str> = servers.iter().map(|(name, ..)| *name).collect();
         assert_eq!(names, ["orders", "billing"]);
         let (_, secret, provider) = servers[0];
-        let options = arguments.options(source(secret).unwrap(), provider);
+        let options = arguments.options(parse_source(secret).unwrap(), provider);
         assert_eq!(options.provider.unwrap().region, "us-central1");
         assert_eq!(
             options.locks,

@@ -302,7 +302,8 @@ impl Arguments {
             excludes_self: samples.exclude_current_user,
             sorts_waits: samples.enable_pre_classified_wait_events,
         };
-        let (details, plans) = (&self.query_details, &self.explain_plans);
+        let details = &self.query_details;
+        let plans = &self.explain_plans;
         let statements = (details.collect_interval, details.statements_limit);
         let plans = (plans.collect_interval, plans.per_collect_ratio);
         let schema = self.schema_details.collect_interval;
@@ -352,8 +353,8 @@ impl graph::Component for Component {
         let excluded = &arguments.exclude_databases;
         let exporter = match arguments.prometheus_exporter {
             _ if !arguments.targets.is_empty() => None,
-            Some(exporter) => Some(exporter.of(source.clone(), excluded)?),
-            None => Some(exporter::usual(source.clone(), excluded)),
+            Some(exporter) => Some(exporter.into_collector(source.clone(), excluded)?),
+            None => Some(exporter::default_collector(source.clone(), excluded)),
         };
         let observer = ObservedServer::new(options, exporter);
         let database = MonitoredDatabase {
@@ -402,7 +403,8 @@ impl Consumer for Component {
                 staged.effects.then(move || errors.count(&seen));
             }
             let ctx = self.watch.ctx();
-            let (ledger, tenant) = (ctx.services().ledger(), &batch.context.tenant);
+            let ledger = ctx.services().ledger();
+            let tenant = &batch.context.tenant;
             for outcome in [ItemOutcome::Accepted, ItemOutcome::Delivered] {
                 ledger.count(ctx.id(), batch.signal(), tenant, outcome, loki.entries());
             }
@@ -487,6 +489,7 @@ mod tests {
                 "{error}"
             );
         }
+
         let text = "disable_collectors = [\"logs\"]\nlogs { enable_error_logs_processing = true }\n\
                     schema_details { cache_size = 5 }\ncloud_provider {\naws {\narn = \"your-rds-db-arn\"\n}\n}";
         let found = warnings::<Arguments>(&format!("{start}{text}"));

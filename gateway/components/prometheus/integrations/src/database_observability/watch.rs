@@ -115,22 +115,23 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             .databases
             .iter()
             .map(|database| {
-                let (shown, identities) = (database.clone(), self.identities.clone());
+                let shown = database.clone();
+                let identities = self.identities.clone();
                 metrics_endpoints.open(&self.path(database), move |_| {
                     shown.lookup_identity(&identities)
                 })
             })
             .collect();
-        let mut outlet = SourceOutput::new(&self.ctx, &self.forward_to);
+        let mut output = SourceOutput::new(&self.ctx, &self.forward_to);
         if self.forward_to.is_empty() {
             // The component is used only for its metrics, which must not wait for an output of logs.
-            outlet = outlet.without_backpressure();
+            output = output.without_backpressure();
         }
         let (mine, others): (Vec<_>, Vec<_>) =
             self.databases.iter().map(|_| watch::channel(false)).unzip();
         let followed = self.databases.iter().zip(others);
         let followed = followed.map(|(database, is_mine)| {
-            let followed = self.follow(database, is_mine, &outlet, &publish);
+            let followed = self.follow(database, is_mine, &output, &publish);
             followed.boxed()
         });
         tokio::select! {
@@ -165,13 +166,13 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         &self,
         database: &MonitoredDatabase<O>,
         mut is_mine: watch::Receiver<bool>,
-        outlet: &SourceOutput,
+        output: &SourceOutput,
         publish: &(impl Fn() + Sync),
     ) {
         while is_mine.wait_for(|is_mine| *is_mine).await.is_ok() {
             tokio::select! {
                 _ = is_mine.wait_for(|is_mine| !is_mine) => {}
-                () = self.watch(database, outlet, publish) => {}
+                () = self.watch(database, output, publish) => {}
             }
             self.identities.0.lock().remove(&database.instance);
             self.failures
@@ -184,7 +185,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
     async fn watch(
         &self,
         database: &MonitoredDatabase<O>,
-        outlet: &SourceOutput,
+        output: &SourceOutput,
         publish: &(impl Fn() + Sync),
     ) {
         loop {
@@ -200,10 +201,10 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
                 if before.as_ref() != Some(&identity) {
                     publish();
                 }
-                let (teller, told) = EventSender::new();
+                let (sender, events) = EventSender::new();
                 tokio::select! {
-                    () = database.observer.run(&identity, teller) => {}
-                    () = self.listen(database, &identity, told, outlet) => {}
+                    () = database.observer.run(&identity, sender) => {}
+                    () = self.listen(database, &identity, events, output) => {}
                 }
             }
             sleep(PAUSE).await;
@@ -215,23 +216,23 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         &self,
         database: &MonitoredDatabase<O>,
         identity: &ServerIdentity,
-        mut told: Receiver<ObserverEvent>,
-        outlet: &SourceOutput,
+        mut events: Receiver<ObserverEvent>,
+        output: &SourceOutput,
     ) {
-        let mut was_away = false;
-        while let Some(told) = told.recv().await {
-            let (collector, error) = match told {
+        let mut was_down = false;
+        while let Some(event) = events.recv().await {
+            let (collector, error) = match event {
                 ObserverEvent::Lines(lines) => {
                     let lines = database.streams(identity, lines);
-                    let forwarded = outlet.forward(lines, AttachedState::default()).await;
+                    let forwarded = output.forward(lines, AttachedState::default()).await;
                     forwarded.unwrap_or_else(PipelineRefused::skip);
                     continue;
                 }
                 ObserverEvent::Looked { collector, error } => (collector, error),
             };
             if collector == CONNECTION_INFO {
-                let is_back = was_away && error.is_none();
-                was_away = error.is_some();
+                let is_back = was_down && error.is_none();
+                was_down = error.is_some();
                 let now = database.observer.identify();
                 if is_back && now.await.is_ok_and(|now| now != *identity) {
                     return;
@@ -332,7 +333,8 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
         if let Some(look) = running.filter(|look| look.peek().is_none()) {
             return look;
         }
-        let (database, identities) = (self.clone(), identities.clone());
+        let database = self.clone();
+        let identities = identities.clone();
         let look = async move {
             let identity = identities.0.lock().get(&database.instance).cloned();
             let mut page = Exposition::new();
@@ -388,6 +390,7 @@ mod tests {
             id: "abc".to_owned(),
             version: "17.2".to_owned(),
         };
+
         let targets = database.labelled("database_observability.postgres.db", &identity);
         let shown: Vec<String> = targets.iter().map(|target| format!("{target:?}")).collect();
         assert_eq!(
@@ -402,6 +405,7 @@ mod tests {
                  \"provider_name\": \"gcp\", \"provider_region\": \"us-central1\", \"server_id\": \"abc\"}",
             ]
         );
+
         let line = |op, time| LogLine {
             op,
             time,

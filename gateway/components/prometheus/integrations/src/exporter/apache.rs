@@ -62,11 +62,11 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let at = self.client().at(&self.scrape_uri);
-        at.map_err(|why| ArgumentError::new("scrape_uri", why))?;
+        let endpoint = self.client().at(&self.scrape_uri);
+        endpoint.map_err(|why| ArgumentError::new("scrape_uri", why))?;
         let host = HeaderValue::from_str(&self.host_override);
-        let wrong = |_| ArgumentError::new("host_override", "is not a valid HTTP header value");
-        host.map(drop).map_err(wrong)
+        let invalid = |_| ArgumentError::new("host_override", "is not a valid HTTP header value");
+        host.map(drop).map_err(invalid)
     }
 
     fn client(&self) -> HttpClientArguments {
@@ -86,14 +86,14 @@ pub struct ApacheSource {
     url: Uri,
     headers: HeaderMap,
     client: HttpClient,
-    past: Mutex<FailureState>,
+    failure_state: Mutex<FailureState>,
 }
 
 /// The number of failed requests, and the last error that was logged.
 #[derive(Debug, Default)]
 struct FailureState {
     failures: f64,
-    said: Option<String>,
+    last_error: Option<String>,
 }
 
 impl MetricsSource for ApacheSource {
@@ -112,13 +112,13 @@ impl MetricsSource for ApacheSource {
             url,
             headers,
             client: HttpClient::new(&client)?,
-            past: Mutex::default(),
+            failure_state: Mutex::default(),
         })
     }
 
     fn instance(&self) -> String {
-        let place = self.url.authority();
-        place.map_or_else(String::new, |place| place.as_str().to_owned())
+        let authority = self.url.authority();
+        authority.map_or_else(String::new, |authority| authority.as_str().to_owned())
     }
 
     async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
@@ -138,26 +138,27 @@ impl MetricsSource for ApacheSource {
 
 impl ApacheSource {
     async fn fetch_status(&self) -> Result<String, ComponentError> {
-        let (client, url) = (&self.client, &self.url);
-        let answer = client
+        let client = &self.client;
+        let url = &self.url;
+        let response = client
             .get_whole(url, &self.headers, TIMEOUT, MAX_RESPONSE_BYTES)
             .await?;
-        match answer.status() {
-            StatusCode::OK => Ok(String::from_utf8_lossy(answer.body()).into_owned()),
+        match response.status() {
+            StatusCode::OK => Ok(String::from_utf8_lossy(response.body()).into_owned()),
             status => Err(format!("{url} returned HTTP status {status}").into()),
         }
     }
 
     /// Counts a failure, and logs it unless it repeats the previous one. Returns the total.
     fn record_failure(&self, why: Option<String>) -> f64 {
-        let mut past = self.past.lock();
+        let mut state = self.failure_state.lock();
         if let Some(why) = &why {
-            past.failures += 1.0;
-            if past.said.as_ref() != Some(why) {
+            state.failures += 1.0;
+            if state.last_error.as_ref() != Some(why) {
                 tracing::warn!("failed to collect Apache metrics: {why}");
             }
         }
-        past.said = why;
-        past.failures
+        state.last_error = why;
+        state.failures
     }
 }

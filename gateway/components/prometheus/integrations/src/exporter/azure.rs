@@ -116,16 +116,18 @@ impl AzureSource {
     ) -> Result<(), ComponentError> {
         let arguments = self.arguments.with_overrides(query)?;
         let inventory = ResourceInventory::fetch(&self.client, &arguments).await?;
-        let scopes = scopes(&arguments, &inventory);
+        let scopes = metric_scopes(&arguments, &inventory);
         let mut requests = Vec::new();
         for scope in &scopes {
             for metrics in arguments.metrics.chunks(METRICS_PER_REQUEST) {
                 requests.push(self.fetch(&arguments, scope, metrics));
             }
         }
+
         let total = requests.len();
         let mut responses = stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
-        let (mut samples, mut errors) = (SampleSet::default(), Vec::<ComponentError>::new());
+        let mut samples = SampleSet::default();
+        let mut errors = Vec::<ComponentError>::new();
         while let Some(response) = responses.next().await {
             match response {
                 Ok((id, response)) => errors.extend(
@@ -136,6 +138,7 @@ impl AzureSource {
                 Err(error) => errors.push(error.into()),
             }
         }
+
         if let Some(error) = errors.first() {
             if errors.len() == total && samples.is_empty() {
                 return Err(error.clone());
@@ -146,6 +149,7 @@ impl AzureSource {
                 "failed to query Azure Monitor: {error}"
             );
         }
+
         samples.expose(page);
         let help = "Metric requests to Azure Monitor that failed in this scrape.";
         page.family("azure_exporter_failed_requests", help, MetricKind::Gauge)
@@ -173,6 +177,7 @@ impl AzureSource {
             path.extend(["/", service, "/default"]);
         }
         path.push_str("/providers/Microsoft.Insights/metrics");
+
         let filters: Vec<_> = dimensions
             .iter()
             .map(|name| format!("{name} eq '*'"))
@@ -197,7 +202,7 @@ impl AzureSource {
     }
 }
 
-fn scopes(arguments: &Arguments, inventory: &ResourceInventory) -> Vec<MetricScope> {
+fn metric_scopes(arguments: &Arguments, inventory: &ResourceInventory) -> Vec<MetricScope> {
     if arguments.regions.is_empty() {
         let ids = inventory.resource_ids.iter().cloned();
         return ids.map(|id| MetricScope { id, region: None }).collect();

@@ -96,7 +96,8 @@ pub struct ProbeTarget {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let (config, file) = (self.config.expose(), &self.config_file);
+        let config = self.config.expose();
+        let file = &self.config_file;
         if !config.is_empty() && !file.is_empty() {
             let why = "and config_file are mutually exclusive";
             return Err(ArgumentError::new("config", why));
@@ -113,7 +114,7 @@ impl Arguments {
             if target.get("name").is_none() {
                 return Err(ArgumentError::new("targets", "must all have a name"));
             }
-            if address(target).is_none() {
+            if target_address(target).is_none() {
                 let why = "must all have an address or an __address__ label";
                 return Err(ArgumentError::new("targets", why));
             }
@@ -137,8 +138,8 @@ impl Arguments {
 
     /// Parses the modules in `config`.
     fn inline(&self) -> Result<ProbeModules, ArgumentError> {
-        ProbeModules::read(self.config.expose()).map_err(|wrong| {
-            let why = match (self.config.is_secret, wrong.line) {
+        ProbeModules::read(self.config.expose()).map_err(|error| {
+            let why = match (self.config.is_secret, error.line) {
                 (true, Some(line)) => {
                     format!(
                         "error in line {line} (details are hidden because the value is a \
@@ -148,7 +149,7 @@ impl Arguments {
                 (true, None) => {
                     "parse error (details are hidden because the value is a secret)".to_owned()
                 }
-                (false, _) => wrong.to_string(),
+                (false, _) => error.to_string(),
             };
             let why = format!("is an invalid blackbox_exporter config: {why}");
             ArgumentError::new("config", why)
@@ -165,7 +166,8 @@ impl Arguments {
     /// Returns warnings about individual targets. These do not prevent probing the others.
     fn target_warnings(&self, modules: &ProbeModules) -> Vec<ArgumentWarning> {
         let known: Vec<&str> = modules.names().collect();
-        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut found = Vec::new();
+        let mut seen = BTreeSet::new();
         for probed in self.probed() {
             let module = match &*probed.module {
                 "" => DEFAULT_MODULE,
@@ -219,7 +221,7 @@ impl Arguments {
         let text = |target: &Target, name| target.get(name).unwrap_or_default().to_owned();
         let probed = self.targets.iter().map(|target| ProbeTarget {
             name: text(target, "name"),
-            address: address(target).unwrap_or_default().to_owned(),
+            address: target_address(target).unwrap_or_default().to_owned(),
             module: text(target, "module"),
             labels: target
                 .iter()
@@ -231,7 +233,7 @@ impl Arguments {
     }
 }
 
-fn address(target: &Target) -> Option<&str> {
+fn target_address(target: &Target) -> Option<&str> {
     target.get("address").or_else(|| target.get("__address__"))
 }
 
@@ -268,7 +270,7 @@ impl MetricsSource for BlackboxSource {
                 }
             }
             file => {
-                let loaded = load(file)?;
+                let loaded = load_modules(file)?;
                 for (argument, doubt) in arguments.target_warnings(&loaded.modules) {
                     tracing::warn!(component = %ctx.id(), "{argument}: {doubt}");
                 }
@@ -318,15 +320,15 @@ impl BlackboxSource {
     fn modules(&self) -> Arc<ProbeModules> {
         let mut loaded = self.loaded.lock();
         let file = &*self.arguments.config_file;
-        if !file.is_empty() && written(file) != loaded.written {
-            match load(file) {
+        if !file.is_empty() && modified_time(file) != loaded.written {
+            match load_modules(file) {
                 Ok(new) => *loaded = new,
                 Err(error) => {
                     tracing::warn!(
                         component = %self.id,
                         "failed to reload the blackbox configuration; keeping the previous modules: {error}"
                     );
-                    loaded.written = written(file);
+                    loaded.written = modified_time(file);
                 }
             }
         }
@@ -341,7 +343,8 @@ impl BlackboxSource {
             Some(_) => failing.len() < FAILING_MAX && failing.insert(key),
             None => failing.remove(&key),
         };
-        let (component, module) = (&self.id, request.module);
+        let component = &self.id;
+        let module = request.module;
         let probed = without_userinfo(request.target);
         match failure {
             Some(why) if has_changed => {
@@ -366,18 +369,18 @@ fn without_userinfo(target: &str) -> String {
     }
 }
 
-fn written(file: &str) -> Option<SystemTime> {
+fn modified_time(file: &str) -> Option<SystemTime> {
     std::fs::metadata(file)
         .and_then(|about| about.modified())
         .ok()
 }
 
-fn load(file: &str) -> Result<LoadedModules, String> {
+fn load_modules(file: &str) -> Result<LoadedModules, String> {
     let failed = |why: String| format!("failed to load blackbox config from file {file}: {why}");
     // Get the modification time first, so that a concurrent write causes another reload.
-    let written = written(file);
+    let written = modified_time(file);
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
-    let modules = ProbeModules::read(&text).map_err(|wrong| failed(wrong.to_string()))?;
+    let modules = ProbeModules::read(&text).map_err(|error| failed(error.to_string()))?;
     Ok(LoadedModules {
         modules: Arc::new(modules),
         written,
@@ -457,6 +460,7 @@ mod tests {
                 "not empty",
             ),
         ];
+
         for (text, expected) in table {
             let error = decode::<Arguments>(&text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
@@ -490,11 +494,13 @@ mod tests {
             let written = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
             file.as_file().set_modified(written).unwrap();
         };
+
         write(module("old"), 1);
         let text = format!("config_file = {:?}", file.path());
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("prometheus.exporter.blackbox.x", services);
         let blackbox = BlackboxSource::new(decode(&text).unwrap(), &ctx).unwrap();
+
         // The kernel completes the handshake without a call to `accept`.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap();
@@ -509,6 +515,7 @@ mod tests {
                 .await;
             collected.map(|()| page.finish())
         };
+
         assert!(scrape("old").await.unwrap().contains("\nprobe_success 1\n"));
         write(module("new"), 2);
         assert!(scrape("new").await.unwrap().contains("\nprobe_success 1\n"));

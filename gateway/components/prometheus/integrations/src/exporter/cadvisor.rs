@@ -182,7 +182,8 @@ impl Arguments {
                 .filter(|kind| names.iter().any(|name| name == kind))
                 .collect()
         };
-        let (enabled, disabled) = (named(&self.enabled_metrics), named(&self.disabled_metrics));
+        let enabled = named(&self.enabled_metrics);
+        let disabled = named(&self.disabled_metrics);
         if !enabled.is_empty() {
             return enabled.into_iter().collect();
         }
@@ -213,11 +214,11 @@ pub struct CadvisorSource {
 struct DockerCache {
     /// Size of each container's writable layer, in bytes.
     sizes: HashMap<String, u64>,
-    asked: Option<Instant>,
+    sizes_queried_at: Option<Instant>,
     /// Environment variables by container. They never change.
     variables: HashMap<String, Vec<(String, String)>>,
     /// The last error that was logged.
-    said: Option<String>,
+    last_error: Option<String>,
 }
 
 impl MetricsSource for CadvisorSource {
@@ -251,15 +252,16 @@ impl MetricsSource for CadvisorSource {
     }
 
     async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
-        let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
-        let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
-        let known = self.metadata_or_cached(known);
+        let listed = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
+        let metadata =
+            listed.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
+        let metadata = self.metadata_or_cached(metadata);
         let containers = self.containers.clone();
-        let look = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let mut page = Exposition::new();
-            containers.collect(&known, &mut page).map(|()| page)
+            containers.collect(&metadata, &mut page).map(|()| page)
         });
-        *page = look
+        *page = task
             .await
             .map_err(|error| format!("cgroup collection task failed: {error}"))??;
         Ok(())
@@ -275,14 +277,14 @@ impl CadvisorSource {
     /// are exposed by ID only.
     fn metadata_or_cached(
         &self,
-        known: Result<HashMap<String, ContainerInfo>, String>,
+        metadata: Result<HashMap<String, ContainerInfo>, String>,
     ) -> HashMap<String, ContainerInfo> {
-        let (known, why) = match known {
-            Ok(known) => (known, None),
+        let (metadata, why) = match metadata {
+            Ok(metadata) => (metadata, None),
             Err(why) => (HashMap::new(), Some(why)),
         };
         self.engine(|engine| {
-            if engine.said != why {
+            if engine.last_error != why {
                 if let Some(why) = &why {
                     let host = &self.arguments.docker_host;
                     tracing::warn!(
@@ -290,10 +292,10 @@ impl CadvisorSource {
                          names: {why}"
                     );
                 }
-                engine.said = why;
+                engine.last_error = why;
             }
         });
-        known
+        metadata
     }
 
     /// Lists containers from both Docker and containerd.
@@ -301,12 +303,12 @@ impl CadvisorSource {
         let (docker, containerd) = tokio::join!(self.list_docker(), self.list_containerd());
         match (docker, containerd) {
             // Docker runs its own containerd, which has no Kubernetes containers.
-            (Err(why), Ok(known)) if known.is_empty() => Err(why.to_string()),
+            (Err(why), Ok(metadata)) if metadata.is_empty() => Err(why.to_string()),
             (Err(why), Err(also)) => Err(format!("{why}; containerd: {also}")),
             (docker, containerd) => {
-                let mut known = docker.unwrap_or_default();
-                known.extend(containerd.unwrap_or_default());
-                Ok(known)
+                let mut metadata = docker.unwrap_or_default();
+                metadata.extend(containerd.unwrap_or_default());
+                Ok(metadata)
             }
         }
     }
@@ -318,7 +320,7 @@ impl CadvisorSource {
         let socket = arguments.containerd_host.trim_start_matches("unix://");
         let namespace = &arguments.containerd_namespace;
         let listed = containerd::containers(Path::new(socket), namespace).await?;
-        let known = listed.into_iter().map(|container| {
+        let metadata = listed.into_iter().map(|container| {
             let about = ContainerInfo {
                 labels: self.labels(&container.labels),
                 shares_network: container.shares_network(),
@@ -327,25 +329,27 @@ impl CadvisorSource {
             };
             (container.id, about)
         });
-        Ok(known.collect())
+        Ok(metadata.collect())
     }
 
     async fn list_docker(&self) -> Result<HashMap<String, ContainerInfo>, ComponentError> {
         let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
         let is_due = |engine: &mut DockerCache| {
             let is_due = engine
-                .asked
-                .is_none_or(|asked| asked.elapsed() >= SIZES_INTERVAL);
+                .sizes_queried_at
+                .is_none_or(|queried_at| queried_at.elapsed() >= SIZES_INTERVAL);
             if is_due {
-                engine.asked = Some(Instant::now());
+                engine.sizes_queried_at = Some(Instant::now());
             }
             is_due
         };
+
         let with_sizes = self.arguments.kinds().contains("disk") && self.engine(is_due);
         let options = ListContainersOptionsBuilder::new().size(with_sizes).build();
         let listed = engine.list_containers(options).await;
         let listed = listed.map_err(sentence)?;
-        let mut known = HashMap::new();
+
+        let mut metadata = HashMap::new();
         for container in listed {
             let Some(id) = container.id.clone() else {
                 continue;
@@ -356,8 +360,9 @@ impl CadvisorSource {
             {
                 self.engine(|engine| engine.sizes.insert(id.clone(), bytes));
             }
-            let mut about = self.about(&container);
-            about.written_bytes = self.engine(|engine| engine.sizes.get(&id).copied());
+
+            let mut info = self.about(&container);
+            info.written_bytes = self.engine(|engine| engine.sizes.get(&id).copied());
             if self
                 .arguments
                 .env_metadata_allowlist
@@ -381,15 +386,16 @@ impl CadvisorSource {
                         variables
                     }
                 };
-                about.labels.extend(variables);
+                info.labels.extend(variables);
             }
-            known.insert(id, about);
+            metadata.insert(id, info);
         }
+
         self.engine(|engine| {
-            engine.sizes.retain(|id, _| known.contains_key(id));
-            engine.variables.retain(|id, _| known.contains_key(id));
+            engine.sizes.retain(|id, _| metadata.contains_key(id));
+            engine.variables.retain(|id, _| metadata.contains_key(id));
         });
-        Ok(known)
+        Ok(metadata)
     }
 
     fn about(&self, container: &ContainerSummary) -> ContainerInfo {
@@ -409,7 +415,9 @@ impl CadvisorSource {
                 .unwrap_or_default(),
             created: container.created.map(|created| created as f64),
             shares_network: network.is_some_and(|mode| mode.starts_with("container:")),
-            health: Some(health(container.status.as_deref().unwrap_or_default())),
+            health: Some(health_value(
+                container.status.as_deref().unwrap_or_default(),
+            )),
             written_bytes: None,
         }
     }
@@ -450,7 +458,7 @@ impl CadvisorSource {
 }
 
 /// Converts a Docker status such as `Up 5 minutes (healthy)` to a metric value.
-fn health(status: &str) -> f64 {
+fn health_value(status: &str) -> f64 {
     match status.rsplit_once(" (") {
         Some((_, "healthy)")) => 1.0,
         Some((_, "unhealthy)" | "health: starting)")) => 0.0,
@@ -471,7 +479,7 @@ mod tests {
             ("Up 5 minutes", -1.0),
             ("Exited (0) 3 hours ago", -1.0),
         ] {
-            assert_eq!(health(status), expected, "{status}");
+            assert_eq!(health_value(status), expected, "{status}");
         }
     }
 }

@@ -285,24 +285,26 @@ impl Arguments {
     fn jobs(&self) -> Result<Vec<CloudWatchJob>, ArgumentError> {
         let mut jobs = Vec::new();
         for job in &self.discovery {
-            let wrong = |why| ArgumentError::new("discovery", why);
+            let invalid = |why| ArgumentError::new("discovery", why);
             let service = SupportedService::named(&job.kind).ok_or_else(|| {
                 let why = format!(
                     "has the type {:?}, which is not a supported AWS namespace",
                     job.kind
                 );
-                wrong(why)
+                invalid(why)
             })?;
+
             let mut tags = Vec::new();
             for (name, pattern) in &job.search_tags {
                 let pattern = Regex::new(pattern);
                 let pattern = pattern.map_err(|error| {
-                    wrong(format!(
+                    invalid(format!(
                         "has an invalid regular expression in search_tags: {error}"
                     ))
                 })?;
                 tags.push((name.clone(), pattern));
             }
+
             let mut exported = self.discovery_exported_tags.iter();
             let exported =
                 exported.find(|(name, _)| SupportedService::named(name).as_ref() == Some(&service));
@@ -314,8 +316,9 @@ impl Arguments {
                 exported_tags: exported.map(|(_, tags)| tags.clone()).unwrap_or_default(),
             };
             let has_time = job.add_cloudwatch_timestamp;
-            jobs.push(job.common.job(kind, has_time).map_err(wrong)?);
+            jobs.push(job.common.job(kind, has_time).map_err(invalid)?);
         }
+
         for job in &self.fixed {
             let service = SupportedService::named(&job.namespace);
             let kind = JobKind::Static {
@@ -331,6 +334,7 @@ impl Arguments {
                     .map_err(|why| ArgumentError::new("static", why))?,
             );
         }
+
         for job in &self.custom_namespace {
             let kind = JobKind::Namespace {
                 name: job.name.clone(),
@@ -385,6 +389,7 @@ impl CommonJobArguments {
         };
         let period = given(metric.period, self.period).unwrap_or(PERIOD);
         let length = given(metric.length, self.length).unwrap_or(period);
+
         if metric.statistics.is_empty() {
             return Err(format!("has the metric {name:?} without statistics"));
         }
@@ -397,6 +402,7 @@ impl CommonJobArguments {
             let why = "is shorter than its period, so no data point would be complete";
             return Err(format!("has the metric {name:?} with a length that {why}"));
         }
+
         Ok(cloudwatch::MetricConfig {
             name: name.clone(),
             statistics: metric.statistics.clone(),
@@ -478,13 +484,14 @@ mod tests {
 
     use super::*;
 
-    fn of(body: &str) -> String {
+    fn with_region(body: &str) -> String {
         format!("sts_region = \"eu-west-1\"\n{body}")
     }
 
     #[test]
     fn metrics_inherit_job_settings() {
-        let arguments = decode::<Arguments>(&of(r#"
+        let arguments = decode::<Arguments>(&with_region(
+            r#"
             discovery {
                 type        = "AWS/SQS"
                 regions     = ["eu-west-1"]
@@ -514,7 +521,8 @@ mod tests {
                     name       = "C"
                     statistics = ["Sum"]
                 }
-            }"#));
+            }"#,
+        ));
         let jobs = arguments.unwrap().jobs().unwrap();
         let metrics = jobs.iter().flat_map(|job| &job.metrics);
         let metrics: Vec<_> = metrics
@@ -538,13 +546,13 @@ mod tests {
     fn rejects_jobs_that_collect_nothing() {
         let job = |kind: &str, more: &str| {
             let metric = "metric {\nname = \"A\"\nstatistics = [\"Sum\"]\nperiod = \"5m\"\n";
-            of(&format!(
+            with_region(&format!(
                 "discovery {{\ntype = \"{kind}\"\nregions = [\"r\"]\n{metric}{more}\n}}\n}}\n"
             ))
         };
         let tags = "discovery_exported_tags = {\"AWS/EC2\" = [\"team\"]}\n";
         for (body, expected) in [
-            (of(""), "at least one discovery"),
+            (with_region(""), "at least one discovery"),
             (job("AWS/Nothing", ""), "not a supported AWS namespace"),
             (job("AWS/SQS", "length = \"1m\""), "shorter than its period"),
             (
@@ -556,7 +564,10 @@ mod tests {
             assert!(why.contains(expected), "{why}");
         }
         assert!(decode::<Arguments>(&(job("ec2", "") + tags)).is_ok());
-        let said = warnings::<Arguments>(&job("ec2", ""));
-        assert!(said.concat().contains("use \"AWS/EC2\""), "{said:?}");
+        let messages = warnings::<Arguments>(&job("ec2", ""));
+        assert!(
+            messages.concat().contains("use \"AWS/EC2\""),
+            "{messages:?}"
+        );
     }
 }

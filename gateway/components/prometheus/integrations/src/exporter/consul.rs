@@ -40,7 +40,7 @@ use syntax::Secret;
 
 use super::{
     MetricsSource,
-    web::{instance, web},
+    web::{http_transport, instance_label},
 };
 
 /// Time limit for querying all services. Shorter than the default scrape timeout, so that the other
@@ -160,7 +160,7 @@ impl MetricsSource for ConsulSource {
             }
         }
         let (url, client) = client.at(&arguments.url())?;
-        let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
+        let web = http_transport(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
         let options = ConsulOptions {
             allow_stale: arguments.allow_stale,
             require_consistent: arguments.require_consistent,
@@ -170,7 +170,7 @@ impl MetricsSource for ConsulSource {
             concurrent_requests: arguments.concurrent_request_limit,
             limit: LIMIT,
         };
-        let instance = instance(&url);
+        let instance = instance_label(&url);
         Ok(Self {
             consul: ConsulCollector::new(web, instance.clone(), options),
             instance,

@@ -16,24 +16,26 @@ use tokio::net::UnixStream;
 ///
 /// # Errors
 /// Fails if a TLS argument or file is invalid.
-pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
+pub(super) fn build_dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let dialer = Arc::new(dial::Dialer::new(DialSettings {
         tls: tls.map(|tls| tls.client(&[])).transpose()?,
         server_name: tls.and_then(TlsConfig::server_name),
         ..DialSettings::default()
     }));
-    Ok(Dialer::new(move |place| {
-        let (place, dialer) = (place.to_owned(), dialer.clone());
+    Ok(Dialer::new(move |address| {
+        let address = address.to_owned();
+        let dialer = dialer.clone();
         Box::pin(async move {
-            if place.starts_with('/') {
-                let stream = UnixStream::connect(&place).await;
-                let stream = stream.map_err(|error| format!("cannot connect to {place}: {error}"));
+            if address.starts_with('/') {
+                let stream = UnixStream::connect(&address).await;
+                let stream =
+                    stream.map_err(|error| format!("cannot connect to {address}: {error}"));
                 return Ok(Box::new(stream?) as Stream);
             }
-            let uri: Uri = format!("{scheme}://{place}/")
+            let uri: Uri = format!("{scheme}://{address}/")
                 .parse()
-                .map_err(|_| format!("invalid address {place:?}: expected host:port"))?;
+                .map_err(|_| format!("invalid address {address:?}: expected host:port"))?;
             Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
         })
     }))

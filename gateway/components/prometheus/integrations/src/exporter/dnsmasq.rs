@@ -70,7 +70,8 @@ impl MetricsSource for DnsmasqSource {
     const JOB: &'static str = "dnsmasq";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let (address, leases) = (arguments.address, arguments.leases_file.into());
+        let address = arguments.address;
+        let leases = arguments.leases_file.into();
         let dnsmasq = DnsmasqCollector::new(address.clone(), leases, arguments.expose_leases);
         Ok(Self { address, dnsmasq })
     }

@@ -39,8 +39,8 @@ use support::{
 };
 
 use super::{
-    MetricsSource, pair,
-    web::{instance, web},
+    MetricsSource, certificate_pair,
+    web::{http_transport, instance_label},
 };
 
 /// Maximum response size. An index with its shards takes about 10 kB, and large clusters have
@@ -125,7 +125,7 @@ impl Arguments {
     }
 
     fn client(&self) -> HttpClientArguments {
-        let (cert_file, key_file) = pair(&self.client_cert, &self.client_private_key);
+        let (cert_file, key_file) = certificate_pair(&self.client_cert, &self.client_private_key);
         HttpClientArguments {
             basic_auth: self.basic_auth.clone(),
             proxy_from_environment: true,
@@ -156,7 +156,7 @@ impl MetricsSource for ElasticsearchSource {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.address)?;
-        let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
+        let web = http_transport(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
         let options = ElasticsearchOptions {
             node: Some(arguments.node).filter(|_| !arguments.all),
             indices: arguments.indices,
@@ -175,7 +175,7 @@ impl MetricsSource for ElasticsearchSource {
             shown.pop();
         }
         Ok(Self {
-            instance: instance(&url),
+            instance: instance_label(&url),
             server: ElasticsearchCollector::new(web, shown, options),
         })
     }

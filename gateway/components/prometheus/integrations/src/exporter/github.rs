@@ -40,7 +40,7 @@ use syntax::Secret;
 
 use super::{
     MetricsSource,
-    web::{instance, web},
+    web::{http_transport, instance_label},
 };
 
 /// Timeout for each request.
@@ -175,7 +175,7 @@ impl MetricsSource for GitHubSource {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
-        let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
+        let web = http_transport(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let options = GitHubOptions {
             app: arguments.app()?,
             repositories: arguments.repositories,
@@ -183,7 +183,7 @@ impl MetricsSource for GitHubSource {
             users: arguments.users,
         };
         Ok(Self {
-            instance: instance(&url),
+            instance: instance_label(&url),
             github: GitHub::new(web, options),
         })
     }

@@ -254,11 +254,12 @@ impl Arguments {
 }
 
 /// Builds a filter for names that match `filter` but not `exclude`.
-fn matches(filter: &str, exclude: &str) -> Result<Matches, String> {
+fn name_filter(filter: &str, exclude: &str) -> Result<Matches, String> {
     let compile = |source: &str| -> Result<Regex, String> {
         search(source).map_err(|error| error.to_string())
     };
-    let (filter, exclude) = (compile(filter)?, compile(exclude)?);
+    let filter = compile(filter)?;
+    let exclude = compile(exclude)?;
     Ok(Box::new(move |name| {
         filter.is_match(name) && !exclude.is_match(name)
     }))
@@ -278,11 +279,11 @@ impl MetricsSource for KafkaSource {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = KafkaOptions {
-            topics: matches(
+            topics: name_filter(
                 &arguments.topics_filter_regex,
                 &arguments.topics_exclude_regex,
             )?,
-            groups: matches(
+            groups: name_filter(
                 &arguments.groups_filter_regex,
                 &arguments.groups_exclude_regex,
             )?,

@@ -31,7 +31,7 @@ use engine::{
 use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, blocks::http_client::TlsConfig};
 
-use super::{MetricsSource, dial::dialer};
+use super::{MetricsSource, dial::build_dialer};
 
 /// Arguments of `prometheus.exporter.memcached`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -76,7 +76,7 @@ impl MetricsSource for MemcachedSource {
     const JOB: &'static str = "memcached";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        let dialer = dialer(arguments.tls_config.as_ref())?;
+        let dialer = build_dialer(arguments.tls_config.as_ref())?;
         let address = arguments.address;
         let memcached = MemcachedCollector::new(dialer, address.clone(), arguments.timeout);
         Ok(Self { address, memcached })

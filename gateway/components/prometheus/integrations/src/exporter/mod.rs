@@ -55,15 +55,15 @@ pub struct Exports {
 
 impl Exports {
     /// Exports the single target of an exporter. `kind` is the last part of the component name.
-    fn of(ctx: &ComponentContext, kind: &str, instance: &str) -> Self {
+    fn new(ctx: &ComponentContext, kind: &str, instance: &str) -> Self {
         Self {
-            targets: vec![target(ctx.id(), kind, instance)],
+            targets: vec![exporter_target(ctx.id(), kind, instance)],
         }
     }
 }
 
 /// Builds a target with the same labels as in Alloy.
-fn target(id: &str, kind: &str, instance: &str) -> Target {
+fn exporter_target(id: &str, kind: &str, instance: &str) -> Target {
     let name = id.rsplit_once('.').map_or(id, |(name, _)| name);
     Target::new([
         ("__address__", IN_PROCESS_ADDRESS),
@@ -78,7 +78,7 @@ fn target(id: &str, kind: &str, instance: &str) -> Target {
 
 /// Returns both paths, or neither if one is missing. Some upstream exporters ignore a certificate
 /// without a key.
-fn pair(certificate: &str, key: &str) -> (String, String) {
+fn certificate_pair(certificate: &str, key: &str) -> (String, String) {
     match (certificate, key) {
         ("", _) | (_, "") => Default::default(),
         _ => (certificate.to_owned(), key.to_owned()),
@@ -86,7 +86,7 @@ fn pair(certificate: &str, key: &str) -> (String, String) {
 }
 
 /// Returns the host name. As in Alloy, the `HOSTNAME` environment variable takes precedence.
-fn host() -> String {
+fn host_name() -> String {
     let name = std::env::var("HOSTNAME")
         .ok()
         .filter(|name| !name.is_empty());
@@ -101,7 +101,7 @@ mod tests {
     /// Matches `internal/component/prometheus/exporter` in Alloy.
     #[test]
     fn target_labels_match_alloy() {
-        let target = target("prometheus.exporter.self.default", "self", "host");
+        let target = exporter_target("prometheus.exporter.self.default", "self", "host");
         let labels: Vec<_> = target.iter().collect();
         assert_eq!(
             labels,

@@ -42,7 +42,7 @@ use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use syntax::Secret;
 
-use super::{MetricsSource, dial::dialer};
+use super::{MetricsSource, dial::build_dialer};
 
 /// Time limit for a collection, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -179,7 +179,7 @@ impl MetricsSource for MongoDbSource {
             insecure_skip_verify: tls.is_insecure,
             ..TlsConfig::default()
         });
-        let dialer = dialer(tls.as_ref())?;
+        let dialer = build_dialer(tls.as_ref())?;
         Ok(Self {
             instance: ConnectionString::place(text),
             mongodb: MongoDb::new(address, dialer, arguments.options()),

@@ -53,7 +53,7 @@ use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, blocks::http_client::TlsConfig};
 use syntax::{OptionalSecret, Secret};
 
-use super::{MetricsSource, dial::dialer};
+use super::{MetricsSource, dial::build_dialer};
 
 /// Part of `timeout` reserved for returning the response to the scraper.
 const RESERVE: Duration = Duration::from_millis(500);
@@ -149,7 +149,7 @@ impl MetricsSource for SqlServerSource {
             instance: DataSource::place(text),
             server: SqlServer::new(SqlServerOptions {
                 source,
-                dialer: dialer(None)?,
+                dialer: build_dialer(None)?,
                 tls: tls.map(|tls| tls.config()).transpose()?,
                 lifetime: arguments.max_connection_lifetime,
                 queries: arguments.queries()?,

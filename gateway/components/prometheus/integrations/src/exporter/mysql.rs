@@ -187,7 +187,7 @@ impl Arguments {
             ("set_collectors", &self.set_collectors),
         ];
         let unknown = lists.into_iter().flat_map(|(list, names)| {
-            let names = names.iter().filter(|name| named(name).is_none());
+            let names = names.iter().filter(|name| find_collector(name).is_none());
             names.map(move |name| {
                 (
                     list,
@@ -206,7 +206,10 @@ impl Arguments {
     /// As in Alloy, `enable_collectors` takes precedence over `disable_collectors`.
     fn collectors(&self) -> BTreeSet<&'static str> {
         let all = |names: &[String]| -> Vec<&'static str> {
-            names.iter().filter_map(|name| named(name)).collect()
+            names
+                .iter()
+                .filter_map(|name| find_collector(name))
+                .collect()
         };
         let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
             default_collectors().collect()
@@ -258,20 +261,20 @@ impl Arguments {
     }
 
     /// Creates an exporter for `source`, ignoring `data_source_name`.
-    pub fn of(self, source: DataSource) -> MysqlCollector {
+    pub fn into_collector(self, source: DataSource) -> MysqlCollector {
         MysqlCollector::new(self.options(source))
     }
 }
 
 /// Creates an exporter with the default options.
-pub fn usual(source: DataSource) -> MysqlCollector {
+pub fn default_collector(source: DataSource) -> MysqlCollector {
     MysqlCollector::new(MysqlOptions {
         source,
         ..MysqlOptions::default()
     })
 }
 
-fn named(name: &str) -> Option<&'static str> {
+fn find_collector(name: &str) -> Option<&'static str> {
     collectors().find(|known| *known == name)
 }
 

@@ -172,9 +172,10 @@ impl Arguments {
     }
 
     fn databases(&self) -> Result<Vec<DatabaseConfig>, ArgumentError> {
-        let wrong = |why: &str| Err(ArgumentError::new("connection_string", why));
+        let invalid = |why: &str| Err(ArgumentError::new("connection_string", why));
+
         match (self.connection_string.expose(), &*self.databases) {
-            ("", []) => wrong("is required if there is no database block"),
+            ("", []) => invalid("is required if there is no database block"),
             ("", blocks) => {
                 let mut names = HashSet::new();
                 let database = |block: &DatabaseBlock| {
@@ -188,6 +189,7 @@ impl Arguments {
                     let database = block.database();
                     database.map_err(|why| format!("{name:?}: connection_string {why}"))
                 };
+
                 let databases: Result<_, _> = blocks.iter().map(database).collect();
                 databases.map_err(|why| ArgumentError::new("database", why))
             }
@@ -204,7 +206,7 @@ impl Arguments {
                     ArgumentError::new("connection_string", error)
                 })?])
             }
-            _ => wrong("and database blocks are mutually exclusive"),
+            _ => invalid("and database blocks are mutually exclusive"),
         }
     }
 }
@@ -278,7 +280,7 @@ mod tests {
 
     const BLOCK: &str = "database {\nname = \"a\"\nconnection_string = \"oracle://me:x@db/s\"\n}\n";
 
-    fn arguments(text: &str) -> Result<Arguments, String> {
+    fn decode_arguments(text: &str) -> Result<Arguments, String> {
         support::testing::decode(text)
     }
 
@@ -295,7 +297,7 @@ mod tests {
             (BLOCK.replace("/s", ":1"), "has no service"),
             (format!("query_timeout = 0\n{BLOCK}"), "at least 1"),
         ] {
-            let error = arguments(&text).unwrap_err();
+            let error = decode_arguments(&text).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
         }
     }
@@ -306,7 +308,7 @@ mod tests {
             "username = \"me\"\n{}",
             BLOCK.replace("/s", "/s?lob+fetch=pre")
         );
-        let warnings = arguments(&text).unwrap().warnings();
+        let warnings = decode_arguments(&text).unwrap().warnings();
         let [("database", option), ("username", _)] = &warnings[..] else {
             panic!("{warnings:?}")
         };

@@ -129,7 +129,7 @@ impl Arguments {
             return Err(ArgumentError::new("enabled_collectors", why));
         }
         self.collectors()?;
-        sources(self.data_source_names.iter().map(Secret::expose)).map(drop)
+        parse_sources(self.data_source_names.iter().map(Secret::expose)).map(drop)
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
@@ -166,10 +166,10 @@ impl Arguments {
     }
 
     fn options(self) -> Result<PostgresOptions, ArgumentError> {
-        let mut found = sources(self.data_source_names.iter().map(Secret::expose))?;
+        let mut found = parse_sources(self.data_source_names.iter().map(Secret::expose))?;
         if found.is_empty() {
             let names = env::var(VARIABLE).unwrap_or_default();
-            found = sources(names.split(',').filter(|name| !name.is_empty()))?;
+            found = parse_sources(names.split(',').filter(|name| !name.is_empty()))?;
         }
         if found.is_empty() {
             let why = format!("is not set, and neither is the environment variable {VARIABLE}");
@@ -214,7 +214,7 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    pub fn of(
+    pub fn into_collector(
         self,
         source: DataSource,
         excluded_databases: &[String],
@@ -228,7 +228,7 @@ impl Arguments {
 }
 
 /// Creates an exporter with the default options.
-pub fn usual(source: DataSource, excluded_databases: &[String]) -> PostgresCollector {
+pub fn default_collector(source: DataSource, excluded_databases: &[String]) -> PostgresCollector {
     PostgresCollector::new(PostgresOptions {
         sources: vec![source],
         collectors: default_collectors().collect(),
@@ -239,7 +239,9 @@ pub fn usual(source: DataSource, excluded_databases: &[String]) -> PostgresColle
     })
 }
 
-fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<DataSource>, ArgumentError> {
+fn parse_sources<'a>(
+    names: impl Iterator<Item = &'a str>,
+) -> Result<Vec<DataSource>, ArgumentError> {
     let read = |(at, name)| {
         DataSource::parse(name).map_err(|why| {
             ArgumentError::new("data_source_names", format!("entry {} {why}", at + 1))

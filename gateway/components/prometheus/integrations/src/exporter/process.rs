@@ -133,14 +133,15 @@ impl MatcherBlock {
             comm: self.comm.clone(),
             programs: self.exe.clone(),
             command_line: patterns.map_err(|error| ArgumentError::new("cmdline", error))?,
-            name: namer(&self.name).map_err(|why| ArgumentError::new("name", why))?,
+            name: compile_name_template(&self.name)
+                .map_err(|why| ArgumentError::new("name", why))?,
         })
     }
 }
 
 /// Compiles a group name template. If the template fails for a process, the executable name is
 /// used.
-fn namer(template: &str) -> Result<Name, ComponentError> {
+fn compile_name_template(template: &str) -> Result<Name, ComponentError> {
     let template = match template {
         "" => "{{.ExeBase}}",
         template => template,
@@ -148,7 +149,7 @@ fn namer(template: &str) -> Result<Name, ComponentError> {
     let template = Template::new(template)?;
     Ok(Arc::new(
         move |about: &ProcessAttributes, captured: &BTreeMap<String, String>| {
-            let name = fields(about, captured)
+            let name = template_fields(about, captured)
                 .ok()
                 .and_then(|fields| template.run_on(&fields).ok());
             name.unwrap_or_else(|| about.program_name().to_owned())
@@ -156,27 +157,30 @@ fn namer(template: &str) -> Result<Name, ComponentError> {
     ))
 }
 
-fn fields(
-    about: &ProcessAttributes,
+fn template_fields(
+    process: &ProcessAttributes,
     captured: &BTreeMap<String, String>,
 ) -> Result<TemplateValue, TemplateError> {
     let text = |text: &str| TemplateValue::Text(text.to_owned());
     let captured = captured.iter();
     let captured = captured.map(|(name, value)| (name.clone(), text(value)));
-    let started = (about.started * 1000.0).round() as i64;
+    let started = (process.started * 1000.0).round() as i64;
     let started = Timestamp::from_millisecond(started).unwrap_or_default();
     let fields = [
-        ("Cgroups", TemplateValue::string_list(&about.control_groups)),
-        ("Comm", text(&about.comm)),
-        ("ExeBase", text(about.program_name())),
-        ("ExeFull", text(about.program())),
+        (
+            "Cgroups",
+            TemplateValue::string_list(&process.control_groups),
+        ),
+        ("Comm", text(&process.comm)),
+        ("ExeBase", text(process.program_name())),
+        ("ExeFull", text(process.program())),
         ("Matches", TemplateValue::map(captured)?),
-        ("PID", TemplateValue::Int(about.pid.into())),
+        ("PID", TemplateValue::Int(process.pid.into())),
         (
             "StartTime",
             TemplateValue::Time(Box::new(started.to_zoned(TimeZone::UTC))),
         ),
-        ("Username", text(&about.user)),
+        ("Username", text(&process.user)),
     ];
     TemplateValue::map(fields.map(|(name, value)| (name.to_owned(), value)))
 }
@@ -256,7 +260,7 @@ mod tests {
             ),
             ("{{index .Cgroups 9}}", "java"),
         ] {
-            let namer = namer(template).unwrap();
+            let namer = compile_name_template(template).unwrap();
             assert_eq!(namer(&about, &captured), expected, "{template}");
         }
     }

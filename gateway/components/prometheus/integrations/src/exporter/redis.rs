@@ -35,7 +35,7 @@ use protos::prometheus::exposition::Exposition;
 use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 use syntax::Secret;
 
-use super::{MetricsSource, dial::dialer, pair};
+use super::{MetricsSource, certificate_pair, dial::build_dialer};
 
 /// Arguments of `prometheus.exporter.redis`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -152,7 +152,7 @@ impl Arguments {
         RedisAddress::parse(&self.redis_addr)
             .map_err(|error| ArgumentError::new("redis_addr", error))?;
         for (name, list) in self.keys() {
-            keys(list).map_err(|error| ArgumentError::new(name, error))?;
+            parse_key_patterns(list).map_err(|error| ArgumentError::new(name, error))?;
         }
         let both = |other: &str| format!("and {other} are mutually exclusive");
         if !self.script_path.is_empty() && !self.script_paths.is_empty() {
@@ -169,7 +169,8 @@ impl Arguments {
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut found = Vec::new();
-        let (cert, key) = (&*self.tls_client_cert_file, &*self.tls_client_key_file);
+        let cert = &*self.tls_client_cert_file;
+        let key = &*self.tls_client_key_file;
         if cert.is_empty() != key.is_empty() {
             let why = "and tls_client_key_file have no effect unless both are set";
             found.push(("tls_client_cert_file", why.to_owned()));
@@ -177,7 +178,7 @@ impl Arguments {
         for (name, list) in self.keys() {
             let given = list.iter().flat_map(|text| text.split(','));
             let given = given.filter(|text| !text.is_empty()).count();
-            if keys(list).is_ok_and(|keys| keys.len() < given) {
+            if parse_key_patterns(list).is_ok_and(|keys| keys.len() < given) {
                 found.push((
                     name,
                     "has an entry without a key, which is skipped".to_owned(),
@@ -228,7 +229,8 @@ impl Arguments {
     fn options(&self) -> Result<RedisOptions, ComponentError> {
         let address =
             RedisAddress::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
-        let (cert_file, key_file) = pair(&self.tls_client_cert_file, &self.tls_client_key_file);
+        let (cert_file, key_file) =
+            certificate_pair(&self.tls_client_cert_file, &self.tls_client_key_file);
         let tls = address.is_encrypted().then(|| TlsConfig {
             ca_file: self.tls_ca_cert_file.clone(),
             cert_file,
@@ -236,11 +238,13 @@ impl Arguments {
             insecure_skip_verify: self.skip_tls_verification,
             ..TlsConfig::default()
         });
+
         let password = self.password();
         // Fail early if a password file is unreadable. It is read again for each connection.
         account(&address, &self.redis_user, &password)?;
+
         Ok(RedisOptions {
-            dialer: dialer(tls.as_ref())?,
+            dialer: build_dialer(tls.as_ref())?,
             address,
             user: self.redis_user.clone(),
             password,
@@ -250,11 +254,11 @@ impl Arguments {
                 "" => Some("CONFIG".to_owned()),
                 command => Some(command.to_owned()),
             },
-            check_keys: keys(&self.check_keys)?,
-            check_single_keys: keys(&self.check_single_keys)?,
-            check_streams: keys(&self.check_streams)?,
-            check_single_streams: keys(&self.check_single_streams)?,
-            count_keys: keys(&self.count_keys)?,
+            check_keys: parse_key_patterns(&self.check_keys)?,
+            check_single_keys: parse_key_patterns(&self.check_single_keys)?,
+            check_streams: parse_key_patterns(&self.check_streams)?,
+            check_single_streams: parse_key_patterns(&self.check_single_streams)?,
+            count_keys: parse_key_patterns(&self.count_keys)?,
             key_groups: self.check_key_groups.clone(),
             key_groups_max: usize::try_from(self.max_distinct_key_groups).unwrap_or_default(),
             page: self.check_key_groups_batch_size,
@@ -272,7 +276,7 @@ impl Arguments {
     }
 }
 
-fn keys(list: &[String]) -> Result<Vec<KeyPattern>, KeyListError> {
+fn parse_key_patterns(list: &[String]) -> Result<Vec<KeyPattern>, KeyListError> {
     let keys: Result<Vec<_>, _> = list.iter().map(|text| KeyPattern::parse(text)).collect();
     Ok(keys?.into_iter().flatten().collect())
 }

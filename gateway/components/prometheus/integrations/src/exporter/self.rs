@@ -23,7 +23,7 @@ use engine::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Exports, host};
+use super::{Exports, host_name};
 
 /// This component has no arguments.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -44,7 +44,7 @@ impl graph::Component for Component {
     }
 
     fn exports(&self) -> Exports {
-        Exports::of(&self.ctx, "self", &host())
+        Exports::new(&self.ctx, "self", &host_name())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

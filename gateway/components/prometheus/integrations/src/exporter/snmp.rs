@@ -180,10 +180,12 @@ impl Arguments {
                 format!("and {first} are mutually exclusive"),
             ));
         }
+
         if !self.targets.is_empty() && !self.target.is_empty() {
             let why = "and target blocks are mutually exclusive";
             return Err(ArgumentError::new("targets", why));
         }
+
         for target in &self.targets {
             for (names, missing) in [
                 (&["name"][..], "a name"),
@@ -215,8 +217,8 @@ impl Arguments {
         let checked = self.devices().into_iter().filter_map(|device| {
             let request = ScrapeRequest {
                 device: device.address,
-                modules: modules(&device.module),
-                auth: auth(&device.auth),
+                modules: split_modules(&device.module),
+                auth: auth_or_default(&device.auth),
                 ..ScrapeRequest::default()
             };
             let settings = self.settings(&device.walk_params).map(drop);
@@ -283,19 +285,21 @@ impl Arguments {
     fn config(&self) -> Result<SnmpConfig, String> {
         let mut given = SnmpConfig::default();
         if let Some(text) = &self.config {
-            let read = SnmpConfig::parse(text.expose(), &compile);
+            let read = SnmpConfig::parse(text.expose(), &compile_regex);
             given = read.map_err(|why| format!("config: {why}"))?;
         }
         let file = Some(&self.config_file).filter(|path| !path.is_empty());
         for path in file.into_iter().chain(&self.config_files) {
             let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-            given
-                .merge(SnmpConfig::parse(&text, &compile).map_err(|why| format!("{path}: {why}"))?);
+            given.merge(
+                SnmpConfig::parse(&text, &compile_regex).map_err(|why| format!("{path}: {why}"))?,
+            );
         }
         match self.config_merge_strategy {
             ConfigMergeStrategy::Replace if !given.is_empty() => Ok(given),
             _ => {
-                let mut all = SnmpConfig::built_in(&compile).map_err(|error| error.to_string())?;
+                let mut all =
+                    SnmpConfig::built_in(&compile_regex).map_err(|error| error.to_string())?;
                 all.merge(given);
                 Ok(all)
             }
@@ -303,7 +307,7 @@ impl Arguments {
     }
 }
 
-fn compile(source: &str) -> Result<Regex, BoxError> {
+fn compile_regex(source: &str) -> Result<Regex, BoxError> {
     Ok(relabel::search(source)?)
 }
 
@@ -334,8 +338,8 @@ impl SnmpSource {
         let context = parameter("snmp_context")?;
         Ok(ScrapeRequest {
             device: device.map_or(target, |device| device.address.clone()),
-            modules: modules(&parameter("module")?),
-            auth: auth(&parameter("auth")?),
+            modules: split_modules(&parameter("module")?),
+            auth: auth_or_default(&parameter("auth")?),
             context: Some(context).filter(|context| !context.is_empty()),
             settings: self.arguments.settings(&parameter("walk_params")?)?,
         })
@@ -343,7 +347,7 @@ impl SnmpSource {
 }
 
 /// Splits a comma-separated list of modules.
-fn modules(list: &str) -> Vec<String> {
+fn split_modules(list: &str) -> Vec<String> {
     let names = list.split(',').map(str::trim);
     let names: Vec<String> = names
         .filter(|name| !name.is_empty())
@@ -356,7 +360,7 @@ fn modules(list: &str) -> Vec<String> {
     }
 }
 
-fn auth(name: &str) -> String {
+fn auth_or_default(name: &str) -> String {
     let name = if name.is_empty() { AUTH } else { name };
     name.to_owned()
 }
@@ -445,7 +449,8 @@ mod tests {
             targets = [{
                 name = "switch", "__address__" = "10.0.0.1", module = "system,if_mib", env = "dev",
             }]"#;
-        let (blocks, list) = (decode::<Arguments>(blocks), decode::<Arguments>(list));
+        let blocks = decode::<Arguments>(blocks);
+        let list = decode::<Arguments>(list);
         let devices = blocks.unwrap().devices();
         assert_eq!(devices, list.unwrap().devices());
         let parameters = devices[0].parameters();

@@ -37,7 +37,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
 
     /// Value of the `instance` label. Defaults to the host name.
     fn instance(&self) -> String {
-        super::host()
+        super::host_name()
     }
 
     /// The targets to export. Multi-target exporters return several, each with its own
@@ -79,7 +79,7 @@ type Collection = Shared<CollectionFuture>;
 struct CollectionCache<S> {
     source: S,
     /// Collections in progress, by query. Concurrent scrapes with the same query share the result.
-    under_way: Mutex<HashMap<ScrapeQuery, WeakShared<CollectionFuture>>>,
+    in_flight: Mutex<HashMap<ScrapeQuery, WeakShared<CollectionFuture>>>,
     last: Mutex<Option<LastCollection>>,
 }
 
@@ -98,7 +98,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let shared = Arc::new(CollectionCache {
             source: S::new(arguments, &ctx)?,
-            under_way: Mutex::default(),
+            in_flight: Mutex::default(),
             last: Mutex::default(),
         });
         Ok(Self { ctx, shared })
@@ -106,7 +106,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
 
     fn exports(&self) -> Exports {
         let source = &self.shared.source;
-        let own = super::target(self.ctx.id(), S::JOB, &source.instance());
+        let own = super::exporter_target(self.ctx.id(), S::JOB, &source.instance());
         Exports {
             targets: source.targets(own),
         }
@@ -125,7 +125,8 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (ctx, shared) = (self.ctx.clone(), self.shared.clone());
+        let ctx = self.ctx.clone();
+        let shared = self.shared.clone();
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
         let _open =
             metrics_endpoints.open(self.ctx.id(), move |query| shared.collection(query, &ctx));
@@ -139,19 +140,26 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
 impl<S: MetricsSource> CollectionCache<S> {
     /// Joins the collection in progress for this query, or starts one.
     fn collection(self: &Arc<Self>, query: &ScrapeQuery, ctx: &ComponentContext) -> Collection {
-        let mut under_way = self.under_way.lock();
+        let mut in_flight = self.in_flight.lock();
         // Remove collections that have finished or were cancelled.
-        under_way.retain(|_, look| look.upgrade().is_some_and(|look| look.peek().is_none()));
-        if let Some(look) = under_way.get(query).and_then(WeakShared::upgrade) {
-            return look;
+        in_flight.retain(|_, collection| {
+            collection
+                .upgrade()
+                .is_some_and(|collection| collection.peek().is_none())
+        });
+        if let Some(collection) = in_flight.get(query).and_then(WeakShared::upgrade) {
+            return collection;
         }
-        let (looks, asked, ctx) = (self.clone(), query.clone(), ctx.clone());
-        let look = async move { looks.collect(&asked, &ctx).await };
-        let look = look.boxed().shared();
-        if let Some(weak) = look.downgrade() {
-            under_way.insert(query.clone(), weak);
+
+        let cache = self.clone();
+        let owned_query = query.clone();
+        let ctx = ctx.clone();
+        let collection = async move { cache.collect(&owned_query, &ctx).await };
+        let collection = collection.boxed().shared();
+        if let Some(weak) = collection.downgrade() {
+            in_flight.insert(query.clone(), weak);
         }
-        look
+        collection
     }
 
     async fn collect(
@@ -159,7 +167,8 @@ impl<S: MetricsSource> CollectionCache<S> {
         query: &ScrapeQuery,
         ctx: &ComponentContext,
     ) -> Result<MetricsEndpoint, ComponentError> {
-        let (at, begun) = (SystemTime::now(), Instant::now());
+        let at = SystemTime::now();
+        let begun = Instant::now();
         let mut page = Exposition::new();
         let result = self.source.collect(query, &mut page).await;
         let error = result.as_ref().err().map(ToString::to_string);

@@ -43,7 +43,7 @@ use support::{
 };
 use syntax::Secret;
 
-use super::{MetricsSource, web::web};
+use super::{MetricsSource, web::http_transport};
 
 /// Shorter than the default scrape timeout, so that the scrape can still report `squid_up 0`.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -68,9 +68,9 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let is_place = has_port(&self.address) && !self.address.starts_with(':');
+        let is_address = has_port(&self.address) && !self.address.starts_with(':');
         let url = self.client().at(&format!("http://{}", self.address));
-        match (is_place, url) {
+        match (is_address, url) {
             (true, Ok(_)) => Ok(()),
             _ => {
                 let why = format!(
@@ -110,7 +110,7 @@ impl MetricsSource for SquidSource {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let client = arguments.client();
         let (url, client) = client.at(&format!("http://{}", arguments.address))?;
-        let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
+        let web = http_transport(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let host = url.host().unwrap_or_default().to_owned();
         Ok(Self {
             address: arguments.address,

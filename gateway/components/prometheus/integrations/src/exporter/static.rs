@@ -76,7 +76,7 @@ impl graph::Component for Component {
     }
 
     fn exports(&self) -> Exports {
-        Exports::of(&self.ctx, "static", self.ctx.id())
+        Exports::new(&self.ctx, "static", self.ctx.id())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

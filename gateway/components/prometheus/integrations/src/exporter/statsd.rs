@@ -102,19 +102,20 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let places = [
+        let addresses = [
             ("listen_udp", &self.listen_udp),
             ("listen_tcp", &self.listen_tcp),
             ("relay_addr", &self.relay_addr),
         ];
-        for (name, place) in places {
-            if !place.is_empty() && !has_port(place) {
+        for (name, address) in addresses {
+            if !address.is_empty() && !has_port(address) {
                 return Err(ArgumentError::new(
                     name,
-                    format!("{place:?} is not host:port, such as :9125"),
+                    format!("{address:?} is not host:port, such as :9125"),
                 ));
             }
         }
+
         if [&self.listen_udp, &self.listen_tcp, &self.listen_unixgram]
             .into_iter()
             .all(String::is_empty)
@@ -126,6 +127,7 @@ impl Arguments {
             let why = "must be a file path: abstract sockets are not supported";
             return Err(ArgumentError::new("listen_unixgram", why));
         }
+
         if !["lru", "random"].contains(&&*self.cache_type) {
             return Err(ArgumentError::new("cache_type", "must be lru or random"));
         }
@@ -207,7 +209,7 @@ impl MetricsSource for StatsdServer {
 
     async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
         tokio::select! {
-            ended = receive::run(&self.arguments, &self.statsd, ctx) => ended,
+            ended = receive::run_listeners(&self.arguments, &self.statsd, ctx) => ended,
             () = self.follow_mappings() => Ok(()),
         }
     }
@@ -231,14 +233,16 @@ impl StatsdServer {
             ChangeDetector::FileSystem,
             MAPPINGS_INTERVAL,
         );
-        let mut known = Ok(self.mapping_text.clone());
+
+        let mut previous = Ok(self.mapping_text.clone());
         loop {
             watch.changed().await;
-            let found = self.arguments.mapping_text();
-            if found == known {
+            let current = self.arguments.mapping_text();
+            if current == previous {
                 continue;
             }
-            let text = found.clone();
+
+            let text = current.clone();
             match text.and_then(|text| self.arguments.mappings(&text)) {
                 Ok(mappings) => self.statsd.map(mappings),
                 Err(why) => {
@@ -250,7 +254,7 @@ impl StatsdServer {
                     );
                 }
             }
-            known = found;
+            previous = current;
         }
     }
 }

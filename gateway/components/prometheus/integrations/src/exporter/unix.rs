@@ -35,7 +35,7 @@ use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 
-use super::{MetricsSource, dial::dialer};
+use super::{MetricsSource, dial::build_dialer};
 
 /// node_exporter collectors for other operating systems. They are skipped with a warning.
 const MISSING: &[&str] = &["boottime", "devstat", "exec", "netisr", "thermal"];
@@ -451,29 +451,29 @@ impl EnabledCollectors<'_> {
 impl EthtoolConfig {
     /// Returns the device filter and the statistics filter.
     fn filters(&self) -> Result<(NameFilter, NameFilter), ArgumentError> {
-        let devices = filter("ethtool", &self.device_exclude, &self.device_include)?;
-        Ok((devices, filter("ethtool", "", &self.metrics_include)?))
+        let devices = name_filter("ethtool", &self.device_exclude, &self.device_include)?;
+        Ok((devices, name_filter("ethtool", "", &self.metrics_include)?))
     }
 }
 
 impl NtpConfig {
     fn options(&self) -> Result<NtpOptions, ArgumentError> {
-        let wrong = |why: &str| ArgumentError::new("ntp", why);
+        let invalid = |why: &str| ArgumentError::new("ntp", why);
         // Public NTP servers must not be queried on every scrape.
         let address = self.server.parse::<IpAddr>();
         if !self.server_is_local && !address.is_ok_and(|address| address.is_loopback()) {
-            return Err(wrong(
+            return Err(invalid(
                 "server must be a loopback address unless server_is_local is set",
             ));
         }
         let Ok(version @ 2..=4) = u8::try_from(self.protocol_version) else {
-            return Err(wrong("protocol_version must be 2, 3 or 4"));
+            return Err(invalid("protocol_version must be 2, 3 or 4"));
         };
         Ok(NtpOptions {
             server: self.server.clone(),
             version,
             ttl: u8::try_from(self.ip_ttl)
-                .map_err(|_| wrong("ip_ttl must be between 0 and 255"))?,
+                .map_err(|_| invalid("ip_ttl must be between 0 and 255"))?,
             max_distance: self.max_distance,
             offset_tolerance: self.local_offset_tolerance,
         })
@@ -518,7 +518,8 @@ impl SupervisordConfig {
             .filter(|url| !url.is_empty());
         let url = self.url.as_deref().or(variable.as_deref());
         let connect = |has_tls: bool| {
-            dialer(has_tls.then(TlsConfig::default).as_ref()).map_err(ComponentError::into_boxed)
+            build_dialer(has_tls.then(TlsConfig::default).as_ref())
+                .map_err(ComponentError::into_boxed)
         };
         SupervisorClient::new(url.unwrap_or(SUPERVISORD_URL), connect)
             .map_err(|why| ArgumentError::new("supervisord", why))
@@ -531,7 +532,7 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
-        let mut found = Vec::new();
+        let mut warnings = Vec::new();
         for (list, names) in [
             ("enable_collectors", &self.enable_collectors),
             ("set_collectors", &self.set_collectors),
@@ -542,7 +543,7 @@ impl Arguments {
                 .filter(|name| MISSING.contains(name))
                 .collect();
             if !missing.is_empty() {
-                found.push((
+                warnings.push((
                     list,
                     format!(
                         "contains collectors that are not available on Linux: {}",
@@ -551,16 +552,17 @@ impl Arguments {
                 ));
             }
         }
-        let perf = self.options(&mut found).unwrap_or_default().perf;
+
+        let perf = self.options(&mut warnings).unwrap_or_default().perf;
         let unknown = perf.unknown_profilers().join(", ");
         if !unknown.is_empty() {
-            found.push(("perf", format!("contains unknown profilers: {unknown}")));
+            warnings.push(("perf", format!("contains unknown profilers: {unknown}")));
         }
         if self.include_exporter_metrics {
             let why = "has no effect: use prometheus.exporter.self for the metrics of this process";
-            found.push(("include_exporter_metrics", why.to_owned()));
+            warnings.push(("include_exporter_metrics", why.to_owned()));
         }
-        found
+        warnings
     }
 
     /// Builds the options. Adds a warning for each collector that is disabled because of an invalid
@@ -568,12 +570,13 @@ impl Arguments {
     fn options(&self, warnings: &mut Vec<ArgumentWarning>) -> Result<UnixOptions, ArgumentError> {
         // As in Alloy, `device_include` overrides `device_exclude`.
         let disks = if self.disk.device_include.is_empty() {
-            filter("disk", &self.disk.device_exclude, "")?
+            name_filter("disk", &self.disk.device_exclude, "")?
         } else {
-            filter("disk", "", &self.disk.device_include)?
+            name_filter("disk", "", &self.disk.device_include)?
         };
-        let ignored = |block, pattern: &str| filter(block, pattern, "");
-        let shown = |block, pattern: &str| filter(block, "", pattern);
+        let ignored = |block, pattern: &str| name_filter(block, pattern, "");
+        let included = |block, pattern: &str| name_filter(block, "", pattern);
+
         if let Some(label) = self
             .ipvs
             .backend_labels
@@ -586,6 +589,7 @@ impl Arguments {
             );
             return Err(ArgumentError::new("ipvs", why));
         }
+
         let mut chosen = EnabledCollectors {
             collectors: self.collectors()?,
             warnings,
@@ -595,6 +599,7 @@ impl Arguments {
         let supervisor = chosen.usable("supervisord", || self.supervisord.supervisor());
         let ethtool = chosen.usable("ethtool", || self.ethtool.filters());
         let (ethtool_devices, ethtool_metrics) = ethtool.unwrap_or_default();
+
         Ok(UnixOptions {
             paths: HostPaths {
                 proc: PathBuf::from(&self.procfs_path),
@@ -603,32 +608,32 @@ impl Arguments {
                 udev: PathBuf::from(&self.udev_data_path),
             },
             collectors: chosen.collectors,
-            arp: exclusive("arp", &self.arp.device_exclude, &self.arp.device_include)?,
+            arp: exclusive_filter("arp", &self.arp.device_exclude, &self.arp.device_include)?,
             bcache_priority_stats: self.bcache.priority_stats,
             cpu_guest: self.cpu.guest,
             // Flags and bugs imply `info`.
             cpu_info: self.cpu.info
                 || !self.cpu.flags_include.is_empty()
                 || !self.cpu.bugs_include.is_empty(),
-            cpu_flags: pattern("cpu", &self.cpu.flags_include)?,
-            cpu_bugs: pattern("cpu", &self.cpu.bugs_include)?,
+            cpu_flags: compile_pattern("cpu", &self.cpu.flags_include)?,
+            cpu_bugs: compile_pattern("cpu", &self.cpu.bugs_include)?,
             disks,
             ethtool_devices,
             ethtool_metrics,
             filesystem_types: ignored("filesystem", &self.filesystem.fs_types_exclude)?,
             mount_points: ignored("filesystem", &self.filesystem.mount_points_exclude)?,
             mount_timeout: self.filesystem.mount_timeout,
-            chips: exclusive("hwmon", &self.hwmon.chip_exclude, &self.hwmon.chip_include)?,
+            chips: exclusive_filter("hwmon", &self.hwmon.chip_exclude, &self.hwmon.chip_include)?,
             ipvs_labels: self.ipvs.backend_labels.clone(),
             netclass: ignored("netclass", &self.netclass.ignored_devices)?,
             netclass_ignore_invalid_speed: self.netclass.ignore_invalid_speed_device,
-            netdev: exclusive(
+            netdev: exclusive_filter(
                 "netdev",
                 &self.netdev.device_exclude,
                 &self.netdev.device_include,
             )?,
             netdev_address_info: self.netdev.address_info,
-            netstat_fields: shown("netstat", &self.netstat.fields)?,
+            netstat_fields: included("netstat", &self.netstat.fields)?,
             ntp: ntp.unwrap_or_default(),
             perf: perf.unwrap_or_default(),
             power_supplies: ignored("powersupply", &self.powersupply.ignored_supplies)?,
@@ -636,7 +641,7 @@ impl Arguments {
             supervisor,
             sysctl: self.sysctl.include.clone(),
             sysctl_info: self.sysctl.include_info.clone(),
-            units: whole(
+            units: anchored_filter(
                 "systemd",
                 &self.systemd.unit_exclude,
                 &self.systemd.unit_include,
@@ -651,7 +656,7 @@ impl Arguments {
                 .split(',')
                 .map(|path| path.trim().to_owned())
                 .collect(),
-            vmstat_fields: shown("vmstat", &self.vmstat.fields)?,
+            vmstat_fields: included("vmstat", &self.vmstat.fields)?,
         })
     }
 
@@ -660,10 +665,13 @@ impl Arguments {
         let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
             default_collectors().collect()
         } else {
-            named("set_collectors", &self.set_collectors)?
+            resolve_collectors("set_collectors", &self.set_collectors)?
         };
-        chosen.extend(named("enable_collectors", &self.enable_collectors)?);
-        for name in named("disable_collectors", &self.disable_collectors)? {
+        chosen.extend(resolve_collectors(
+            "enable_collectors",
+            &self.enable_collectors,
+        )?);
+        for name in resolve_collectors("disable_collectors", &self.disable_collectors)? {
             chosen.remove(name);
         }
         Ok(chosen)
@@ -671,7 +679,10 @@ impl Arguments {
 }
 
 /// Resolves collector names, skipping those for other operating systems.
-fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>, ArgumentError> {
+fn resolve_collectors(
+    list: &'static str,
+    names: &[String],
+) -> Result<BTreeSet<&'static str>, ArgumentError> {
     let mut found = BTreeSet::new();
     for name in names {
         match collectors().find(|known| known == name) {
@@ -688,7 +699,7 @@ fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>,
     Ok(found)
 }
 
-fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentError> {
+fn compile_pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentError> {
     if source.is_empty() {
         return Ok(None);
     }
@@ -698,15 +709,19 @@ fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentE
         .map_err(|error| ArgumentError::new(block, error))
 }
 
-fn filter(block: &'static str, exclude: &str, include: &str) -> Result<NameFilter, ArgumentError> {
+fn name_filter(
+    block: &'static str,
+    exclude: &str,
+    include: &str,
+) -> Result<NameFilter, ArgumentError> {
     Ok(NameFilter {
-        exclude: pattern(block, exclude)?,
-        include: pattern(block, include)?,
+        exclude: compile_pattern(block, exclude)?,
+        include: compile_pattern(block, include)?,
     })
 }
 
 /// Builds a filter for a block where Alloy allows only one of exclude and include.
-fn exclusive(
+fn exclusive_filter(
     block: &'static str,
     exclude: &str,
     include: &str,
@@ -717,16 +732,20 @@ fn exclusive(
             "cannot set both the exclude and the include filter",
         ));
     }
-    filter(block, exclude, include)
+    name_filter(block, exclude, include)
 }
 
 /// Builds a filter whose regular expressions are anchored.
-fn whole(block: &'static str, exclude: &str, include: &str) -> Result<NameFilter, ArgumentError> {
+fn anchored_filter(
+    block: &'static str,
+    exclude: &str,
+    include: &str,
+) -> Result<NameFilter, ArgumentError> {
     let anchored = |pattern: &str| match pattern {
         "" => String::new(),
         pattern => format!("^(?:{pattern})$"),
     };
-    filter(block, &anchored(exclude), &anchored(include))
+    name_filter(block, &anchored(exclude), &anchored(include))
 }
 
 /// Collects metrics of this host.

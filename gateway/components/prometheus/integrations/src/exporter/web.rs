@@ -12,7 +12,7 @@ use support::blocks::http_client::{HttpClient, HttpClientArguments};
 ///
 /// # Errors
 /// As [`HttpClient::new`].
-pub(super) fn web(
+pub(super) fn http_transport(
     url: &Uri,
     client: &HttpClientArguments,
     limit: Duration,
@@ -20,8 +20,9 @@ pub(super) fn web(
 ) -> Result<HttpTransport, ComponentError> {
     let client = HttpClient::new(client)?;
     let scheme = url.scheme_str().unwrap_or("http");
-    let (place, folder) = (instance(url), url.path().trim_end_matches('/'));
-    let base = format!("{scheme}://{place}{folder}");
+    let authority = instance_label(url);
+    let path = url.path().trim_end_matches('/');
+    let base = format!("{scheme}://{authority}{path}");
     Ok(HttpTransport::new(move |mut request: Request<_>| {
         let client = client.clone();
         let url = format!("{base}{}", request.uri());
@@ -34,7 +35,7 @@ pub(super) fn web(
 }
 
 /// Value of the `instance` label for a server URL.
-pub(super) fn instance(url: &Uri) -> String {
-    let place = url.authority();
-    place.map_or_else(String::new, |place| place.as_str().to_owned())
+pub(super) fn instance_label(url: &Uri) -> String {
+    let authority = url.authority();
+    authority.map_or_else(String::new, |authority| authority.as_str().to_owned())
 }

@@ -102,7 +102,7 @@ impl ScrapeBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        classes::check(&self.classes).map_err(|why| ArgumentError::new("scrape_class", why))
+        classes::check_classes(&self.classes).map_err(|why| ArgumentError::new("scrape_class", why))
     }
 
     /// The default scrape arguments for a job.

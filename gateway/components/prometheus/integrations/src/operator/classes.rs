@@ -76,8 +76,8 @@ impl ScrapeClass {
     }
 
     /// Fills in the HTTP client settings that the resource leaves unset.
-    pub(super) fn complete(&self, client: &mut HttpClientArguments, said: &HttpClientFields) {
-        if !said.has_tls() {
+    pub(super) fn complete(&self, client: &mut HttpClientArguments, fields: &HttpClientFields) {
+        if !fields.has_tls() {
             client.tls_config.clone_from(&self.tls_config);
         }
         if !client.has_credentials() {
@@ -90,7 +90,7 @@ impl ScrapeClass {
 ///
 /// # Errors
 /// Fails on a duplicate name or on more than one default.
-pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), ClassError> {
+pub(super) fn check_classes(classes: &[ScrapeClass]) -> Result<(), ClassError> {
     for (at, class) in classes.iter().enumerate() {
         let before = &classes[..at];
         if before.iter().any(|other| other.name == class.name) {
@@ -107,7 +107,7 @@ pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), ClassError> {
 ///
 /// # Errors
 /// Fails if the resource names an undefined class.
-pub(super) fn find<'a>(
+pub(super) fn find_class<'a>(
     classes: &'a [ScrapeClass],
     spec: &serde_json::Value,
 ) -> Result<Option<&'a ScrapeClass>, ClassError> {

@@ -41,13 +41,13 @@ const NAMESPACES_MAX: usize = 30;
 #[derive(Clone)]
 pub(super) struct WatchContext {
     pub(super) connection: Arc<ApiServerConnection>,
-    pub(super) board: Arc<WatchStatus>,
+    pub(super) watch_status: Arc<WatchStatus>,
 }
 
 /// The watches for one kind of object, by namespace.
 pub(super) struct WatchSet<K: Cacheable> {
     selector: WatchSelector,
-    places: BTreeMap<String, NamespaceWatch<K>>,
+    by_namespace: BTreeMap<String, NamespaceWatch<K>>,
     /// Whether a cluster-wide watch was forbidden.
     is_confined: bool,
 }
@@ -75,21 +75,23 @@ impl<K: Cacheable> WatchSet<K> {
     pub(super) fn new(selector: WatchSelector) -> Self {
         Self {
             selector,
-            places: BTreeMap::new(),
+            by_namespace: BTreeMap::new(),
             is_confined: false,
         }
     }
 
     /// Whether each initial listing has finished or was forbidden.
     pub(super) fn is_settled(&self) -> bool {
-        self.places.values().all(|place| place.seen.is_settled())
+        self.by_namespace
+            .values()
+            .all(|watch| watch.seen.is_settled())
     }
 
     /// A snapshot of the objects.
     pub(super) fn objects(&self) -> watch::Objects<K> {
         let mut objects = watch::Objects::new();
-        for place in self.places.values() {
-            place.seen.listed(&mut objects);
+        for watch in self.by_namespace.values() {
+            watch.seen.listed(&mut objects);
         }
         objects
     }
@@ -102,7 +104,7 @@ impl<K: Cacheable> WatchSet<K> {
         let mut tasks = JoinSet::new();
         let seen = watch(&mut WatchFactory {
             connection: &watch_context.connection,
-            board: &watch_context.board,
+            watch_status: &watch_context.watch_status,
             tasks: &mut tasks,
         });
         NamespaceWatch {
@@ -113,12 +115,12 @@ impl<K: Cacheable> WatchSet<K> {
 
     /// Stops the watches that are no longer needed, and clears their errors.
     fn retain(&mut self, watch_context: &WatchContext, is_wanted: impl Fn(&str) -> bool) {
-        self.places.retain(|namespace, _| {
+        self.by_namespace.retain(|namespace, _| {
             let stays = is_wanted(namespace);
             if !stays {
                 let namespace = Some(&**namespace).filter(|name| *name != EVERYWHERE);
                 watch_context
-                    .board
+                    .watch_status
                     .set_healthy(&K::Object::url_path(&(), namespace));
             }
             stays
@@ -134,7 +136,7 @@ where
     /// Sets the namespaces to watch. Old watches stay until the new ones have synced, because a new
     /// one may cover the same objects.
     pub(super) fn want(&mut self, watch_context: &WatchContext, namespaces: &BTreeSet<&str>) {
-        let all = self.places.get(EVERYWHERE);
+        let all = self.by_namespace.get(EVERYWHERE);
         let knows_all =
             all.is_some_and(NamespaceWatch::is_known) && namespaces.contains(EVERYWHERE);
         let is_wanted = |namespace: &str| {
@@ -145,14 +147,14 @@ where
             }
         };
         for namespace in namespaces.iter().filter(|namespace| is_wanted(namespace)) {
-            if !self.places.contains_key(*namespace) {
+            if !self.by_namespace.contains_key(*namespace) {
                 let names = Some((*namespace).to_owned()).filter(|name| name != EVERYWHERE);
                 let names: Vec<String> = names.into_iter().collect();
                 let events = WatchEventCounters::default();
-                let place = self.start(watch_context, |watches| {
+                let watch = self.start(watch_context, |watches| {
                     watches.namespaced(&names, &self.selector, &events)
                 });
-                self.places.insert((*namespace).to_owned(), place);
+                self.by_namespace.insert((*namespace).to_owned(), watch);
             }
         }
         if self.is_settled() {
@@ -162,7 +164,7 @@ where
 
     /// Like [`Self::want`], but may watch all namespaces instead. The caller filters by namespace.
     fn ensure_watches(&mut self, watch_context: &WatchContext, namespaces: &BTreeSet<&str>) {
-        let all = self.places.get(EVERYWHERE);
+        let all = self.by_namespace.get(EVERYWHERE);
         self.is_confined |= all.is_some_and(|all| all.seen.is_refused());
         if namespaces.len() > NAMESPACES_MAX && !self.is_confined {
             self.want(watch_context, &BTreeSet::from([EVERYWHERE]))
@@ -190,7 +192,7 @@ impl ClusterWatches {
         watch_context: &WatchContext,
         sources: impl Iterator<Item = &'a ObjectSelector> + Clone,
     ) {
-        let of = |kind: DiscoveryRole| -> BTreeSet<&str> {
+        let namespaces_for = |kind: DiscoveryRole| -> BTreeSet<&str> {
             let sources = sources.clone();
             let needing = sources.filter(|source| source.role.needs().contains(&kind));
             let names = needing.flat_map(|source| match source.namespaces.as_slice() {
@@ -199,23 +201,26 @@ impl ClusterWatches {
             });
             names.collect()
         };
+
         self.pods
-            .ensure_watches(watch_context, &of(DiscoveryRole::Pod));
+            .ensure_watches(watch_context, &namespaces_for(DiscoveryRole::Pod));
         self.services
-            .ensure_watches(watch_context, &of(DiscoveryRole::Service));
+            .ensure_watches(watch_context, &namespaces_for(DiscoveryRole::Service));
         self.endpoints
-            .ensure_watches(watch_context, &of(DiscoveryRole::Endpoints));
+            .ensure_watches(watch_context, &namespaces_for(DiscoveryRole::Endpoints));
         self.slices
-            .ensure_watches(watch_context, &of(DiscoveryRole::EndpointSlice));
+            .ensure_watches(watch_context, &namespaces_for(DiscoveryRole::EndpointSlice));
         self.ingresses
-            .ensure_watches(watch_context, &of(DiscoveryRole::Ingress));
+            .ensure_watches(watch_context, &namespaces_for(DiscoveryRole::Ingress));
+
         if sources.clone().any(|source| source.has_nodes) {
-            if self.nodes.places.is_empty() {
-                let (which, events) = (WatchSelector::default(), WatchEventCounters::default());
-                let nodes = self
-                    .nodes
-                    .start(watch_context, |watches| watches.everywhere(&which, &events));
-                self.nodes.places.insert(EVERYWHERE.to_owned(), nodes);
+            if self.nodes.by_namespace.is_empty() {
+                let selector = WatchSelector::default();
+                let events = WatchEventCounters::default();
+                let nodes = self.nodes.start(watch_context, |watches| {
+                    watches.everywhere(&selector, &events)
+                });
+                self.nodes.by_namespace.insert(EVERYWHERE.to_owned(), nodes);
             }
         } else {
             self.nodes.retain(watch_context, |_| false)
@@ -235,7 +240,11 @@ impl ClusterWatches {
     /// A snapshot of all watched objects.
     pub(super) fn world(&self) -> ClusterObjects {
         // If nodes cannot be listed, targets are built without node metadata.
-        let knows_nodes = self.nodes.places.values().any(NamespaceWatch::is_known);
+        let knows_nodes = self
+            .nodes
+            .by_namespace
+            .values()
+            .any(NamespaceWatch::is_known);
         ClusterObjects {
             nodes: knows_nodes.then(|| self.nodes.objects()),
             namespaces: None,

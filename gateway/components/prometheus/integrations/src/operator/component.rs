@@ -36,7 +36,7 @@ use super::{
     job_cache::{JobCache, ResourceReport},
     lists::DiscoveryTasks,
     monitor::{MonitorKind, MonitorResource},
-    plan::{ScraperCache, find, is_same},
+    plan::{ScraperCache, discovered_targets, is_same},
 };
 
 /// Minimum and maximum delay between target updates. The delay scales with the duration of the last
@@ -100,21 +100,31 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let common = M::common(&self.arguments);
-        let kept: Arc<ReloadState> = self.ctx.reload_state();
-        let board = Arc::new(WatchStatus::default());
+        let state: Arc<ReloadState> = self.ctx.reload_state();
+        let watch_status = Arc::new(WatchStatus::default());
         let connection = ApiServerConnection::to(&common.client.access()?).await?;
-        let mut follower = MonitorReconciler::new(&self, &kept, WatchContext { connection, board });
+        let mut reconciler = MonitorReconciler::new(
+            &self,
+            &state,
+            WatchContext {
+                connection,
+                watch_status,
+            },
+        );
+
         let first = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            first = follower.first() => first,
+            first = reconciler.first() => first,
         };
         let (plans, planned) = watch::channel(first);
+
         let clustering = common.clustering.as_ref();
-        let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let handoff_inbox = Arc::new(HandoffInbox(kept.letters.clone()));
-            let tier = self.ctx.services().cluster();
-            tier.register_handler(self.ctx.id(), handoff_inbox)
+        let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
+            let handoff_inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
+            let cluster = self.ctx.services().cluster();
+            cluster.register_handler(self.ctx.id(), handoff_inbox)
         });
+
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let client = HttpClient::new(&HttpClientArguments::default())?;
         let job = JobContext::new(
@@ -122,20 +132,20 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             client,
             RelabelRules::default(),
             &self.ctx,
-            &kept,
+            &state,
         );
         let scraping = schedule::follow(
             Arc::new(job),
             planned,
             &self.ctx,
             self.statuses.clone(),
-            kept.pool.clone(),
+            state.pool.clone(),
             clustering,
             stop,
         );
         tokio::select! {
             () = scraping => Ok(()),
-            () = follower.follow(plans) => Ok(()),
+            () = reconciler.follow(plans) => Ok(()),
         }
     }
 }
@@ -143,14 +153,14 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
 /// Watches resources and the objects they select or reference, and computes the scrape plan.
 struct MonitorReconciler<'a, M: MonitorKind> {
     operator: &'a OperatorComponent<M>,
-    kept: &'a ReloadState,
+    state: &'a ReloadState,
     watch_context: WatchContext,
     resources: WatchSet<MonitorResource<M>>,
     cluster: ClusterWatches,
     references: ReferenceCache,
     refusals: RejectionReporter,
     lists: DiscoveryTasks,
-    made: JobCache<M>,
+    jobs: JobCache<M>,
     scrapers: ScraperCache,
     /// Keeps this node from owning targets until the initial sync has completed.
     pending: Option<engine::cluster::PendingDiscovery>,
@@ -159,7 +169,7 @@ struct MonitorReconciler<'a, M: MonitorKind> {
 impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
     fn new(
         operator: &'a OperatorComponent<M>,
-        kept: &'a ReloadState,
+        state: &'a ReloadState,
         watch_context: WatchContext,
     ) -> Self {
         Self {
@@ -167,18 +177,18 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             cluster: ClusterWatches::default(),
             references: ReferenceCache::new(
                 watch_context.connection.client().clone(),
-                watch_context.board.clone(),
+                watch_context.watch_status.clone(),
             ),
             refusals: RejectionReporter::new(watch_context.connection.client(), operator.ctx.id()),
             lists: DiscoveryTasks::new(
-                watch_context.board.clone(),
+                watch_context.watch_status.clone(),
                 operator.ctx.services().api_memory().clone(),
             ),
-            made: JobCache::default(),
+            jobs: JobCache::default(),
             scrapers: ScraperCache::default(),
             pending: operator.ctx.services().cluster().await_discovery(),
             operator,
-            kept,
+            state,
             watch_context,
         }
     }
@@ -193,11 +203,11 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             if self.is_settled() || Instant::now() >= deadline {
                 return self.plan();
             }
-            if let Some(problem) = self.watch_context.board.problem() {
+            if let Some(problem) = self.watch_context.watch_status.problem() {
                 self.operator.ctx.report(Health::unhealthy(problem));
             }
             tokio::select! {
-                () = self.watch_context.board.changed() => {}
+                () = self.watch_context.watch_status.changed() => {}
                 () = sleep_until(deadline) => {}
             }
         }
@@ -208,7 +218,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         let mut pause = PAUSES.0;
         loop {
             sleep(pause).await;
-            self.watch_context.board.changed().await;
+            self.watch_context.watch_status.changed().await;
             let began = Instant::now();
             self.reconcile_once();
             let plan = self.plan();
@@ -233,8 +243,8 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         };
         self.resources.want(&self.watch_context, &namespaces);
         let resources = self.resources.objects();
-        self.made.update(&resources, arguments, &self.references);
-        let sources = self.made.jobs().map(|job| &job.source);
+        self.jobs.update(&resources, arguments, &self.references);
+        let sources = self.jobs.jobs().map(|job| &job.source);
         let objects = sources.clone().filter_map(|source| match source {
             JobTargets::Objects(objects) => Some(objects),
             _ => None,
@@ -249,46 +259,49 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
 
     fn is_settled(&self) -> bool {
         self.resources.is_settled()
-            && self.made.is_settled()
+            && self.jobs.is_settled()
             && self.cluster.is_settled()
             && self.lists.is_settled()
     }
 
     /// Computes the targets to scrape from the current state.
     fn plan(&mut self) -> Plan<JobContext> {
-        let mut world = self.cluster.world();
-        let jobs = self.made.jobs().map(|job| {
-            let found = find(&mut world, job, &self.lists);
-            (job.clone(), found)
+        let mut objects = self.cluster.world();
+        let jobs = self.jobs.jobs().map(|job| {
+            let targets = discovered_targets(&mut objects, job, &self.lists);
+            (job.clone(), targets)
         });
         let ctx = &self.operator.ctx;
-        let (plan, mut faults) = self.scrapers.plan(jobs, ctx, self.kept);
-        for job in self.made.jobs() {
+        let (plan, mut faults) = self.scrapers.plan(jobs, ctx, self.state);
+        for job in self.jobs.jobs() {
             if let JobTargets::List(list) = &job.source
                 && let Some(problem) = self.lists.last(list).problem
             {
                 faults.insert(job.name.clone(), problem);
             }
         }
-        let reports = self.made.reports(&faults);
+
+        let reports = self.jobs.reports(&faults);
         // All cluster nodes see the same resources, so only a resource's owner on the ring reports
         // events for it.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
-        let share = LocalShard::new(ctx, clustering);
-        let refused = self.made.refusals(&reports).filter(|refusal| {
-            let key = RingKey::of(refusal.place().as_bytes());
-            share.other(key).is_none()
+        let shard = LocalShard::new(ctx, clustering);
+        let refused = self.jobs.refusals(&reports).filter(|refusal| {
+            let key = RingKey::of(refusal.resource_path().as_bytes());
+            shard.other(key).is_none()
         });
         self.refusals.are(refused.collect());
-        let problem = self.watch_context.board.problem();
-        let mut wrong = reports.iter().filter_map(|report| report.problem(M::KIND));
-        ctx.report(match problem.or_else(|| wrong.next()) {
+
+        let problem = self.watch_context.watch_status.problem();
+        let mut problems = reports.iter().filter_map(|report| report.problem(M::KIND));
+        ctx.report(match problem.or_else(|| problems.next()) {
             Some(problem) => Health::unhealthy(problem),
             None if !self.is_settled() => {
                 Health::unhealthy("waiting for the initial response from the API server")
             }
             None => {
-                let (resources, targets) = (reports.len(), plan.len());
+                let resources = reports.len();
+                let targets = plan.len();
                 Health::healthy(format!("{resources} resources have {targets} targets"))
             }
         });

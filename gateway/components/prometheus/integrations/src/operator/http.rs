@@ -94,6 +94,7 @@ impl HttpClientFields {
                  {instead} instead"
             ).into());
         }
+
         // Some tools write this field with an empty name, which means unset.
         let token = self.bearer_token_secret.as_ref();
         let token = token.filter(|key| !key.name.is_empty() && self.bearer_token_file.is_empty());
@@ -107,6 +108,7 @@ impl HttpClientFields {
             from_environment,
             headers,
         } = self.proxy.read(reader)?;
+
         let arguments = HttpClientArguments {
             bearer_token: token.map(|key| reader.secret(key)).transpose()?,
             bearer_token_file: self.bearer_token_file.clone(),
@@ -236,7 +238,8 @@ impl TlsFields {
             let text = reader.any(key)?;
             Ok::<_, ComponentError>(text.map_or_else(String::new, |text| text.expose().to_owned()))
         };
-        let (ca_pem, cert_pem) = (text(&self.ca)?, text(&self.cert)?);
+        let ca_pem = text(&self.ca)?;
+        let cert_pem = text(&self.cert)?;
         let key = self.key_secret.as_ref().map(|key| reader.secret(key));
         Ok(TlsConfig {
             ca_file: self.ca_file.clone(),

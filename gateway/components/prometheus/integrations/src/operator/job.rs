@@ -130,7 +130,10 @@ impl EndpointSettings {
 }
 
 /// Builds a target for each address, all with the same labels.
-pub(super) fn targets(addresses: &[String], labels: &BTreeMap<String, String>) -> Vec<Target> {
+pub(super) fn static_targets(
+    addresses: &[String],
+    labels: &BTreeMap<String, String>,
+) -> Vec<Target> {
     let labels = labels.iter();
     let labels: Vec<_> = labels.map(|(name, value)| (&**name, &**value)).collect();
     let target = |address: &String| {
@@ -174,7 +177,7 @@ impl<'a> JobBuilder<'a> {
         arguments: &M::Arguments,
         spec: &serde_json::Value,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        match classes::find(&self.arguments.classes, spec) {
+        match classes::find_class(&self.arguments.classes, spec) {
             Ok(class) => self.class = class,
             Err(error) => return (Vec::new(), vec![error.to_string()]),
         }
@@ -237,15 +240,16 @@ impl<'a> JobBuilder<'a> {
         let mut scrape = self.arguments.scrape();
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         if let Some(text) = given(&exchange.interval) {
-            scrape.scrape_interval = time("interval", &text)?;
+            scrape.scrape_interval = parse_duration_field("interval", &text)?;
         }
         scrape.scrape_timeout = match given(&exchange.scrape_timeout) {
-            Some(text) => time("scrapeTimeout", &text)?,
+            Some(text) => parse_duration_field("scrapeTimeout", &text)?,
             None => scrape.scrape_timeout.min(scrape.scrape_interval),
         };
         if scrape.scrape_timeout > scrape.scrape_interval {
             return Err("the scrape timeout is greater than the scrape interval".into());
         }
+
         if let Some(path) = given(&exchange.path) {
             scrape.metrics_path = path;
         }
@@ -257,6 +261,7 @@ impl<'a> JobBuilder<'a> {
         scrape.honor_labels = exchange.honor_labels.unwrap_or(false);
         scrape.honor_timestamps = exchange.honor_timestamps.unwrap_or(true);
         scrape.enable_compression = exchange.enable_compression.unwrap_or(true);
+
         scrape.client = exchange.http.client(&self.reader, self.files)?;
         if let Some(class) = self.class {
             class.complete(&mut scrape.client, &exchange.http);
@@ -295,6 +300,6 @@ impl ScrapeLimits {
 }
 
 /// Parses a duration field.
-pub(super) fn time(field: &str, text: &str) -> Result<Duration, ComponentError> {
+pub(super) fn parse_duration_field(field: &str, text: &str) -> Result<Duration, ComponentError> {
     duration::parse(text).context(field)
 }

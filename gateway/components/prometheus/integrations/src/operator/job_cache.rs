@@ -13,7 +13,7 @@ use kubernetes::{
     references::{ObjectReference, ReferenceCache, ReferenceResolver, ReferenceState},
     watch::Objects,
 };
-use support::scrape::status::moment;
+use support::scrape::status::format_time;
 use syntax::{Object, Value};
 
 use super::{
@@ -61,9 +61,9 @@ impl<M: MonitorKind> JobCache<M> {
         arguments: &M::Arguments,
         references: &ReferenceCache,
     ) {
-        self.0.retain(|place, _| resources.contains_key(place));
-        for (place, resource) in resources {
-            let last = self.0.get(place);
+        self.0.retain(|key, _| resources.contains_key(key));
+        for (key, resource) in resources {
+            let last = self.0.get(key);
             let is_same = |(reference, known): &(ObjectReference, ReferenceState)| match (
                 references.find(reference),
                 known,
@@ -77,17 +77,20 @@ impl<M: MonitorKind> JobCache<M> {
             if last.filter(is_fresh).is_some() {
                 continue;
             }
-            let made = make(resource, arguments, &|reference| references.find(reference));
-            let made = match last {
+
+            let built =
+                build_resource(resource, arguments, &|reference| references.find(reference));
+            let built = match last {
                 // Keep the previous jobs while a reference is loading.
-                Some(last) if made.is_early() => CachedResource {
+                Some(last) if built.is_early() => CachedResource {
                     jobs: last.jobs.clone(),
-                    ..made
+                    ..built
                 },
-                _ => made,
+                _ => built,
             };
-            self.0.insert(place.clone(), made);
+            self.0.insert(key.clone(), built);
         }
+
         let read = self.0.values().flat_map(|one| &one.read);
         let read: HashSet<&ObjectReference> = read.map(|(reference, _)| reference).collect();
         references.retain(|reference| read.contains(reference));
@@ -121,8 +124,8 @@ impl<M: MonitorKind> JobCache<M> {
         reports: &[ResourceReport],
     ) -> impl Iterator<Item = RejectedResource> {
         let all = self.0.values().zip(reports);
-        let wrong = all.filter(|(_, report)| !report.problems.is_empty() && !report.is_early);
-        wrong.map(|(one, report)| {
+        let rejected = all.filter(|(_, report)| !report.problems.is_empty() && !report.is_early);
+        rejected.map(|(one, report)| {
             RejectedResource::new(&*one.resource, ACTION, &report.problems.join("; "))
         })
     }
@@ -135,16 +138,21 @@ impl<M> CachedResource<M> {
     }
 }
 
-fn make<M: MonitorKind>(
+fn build_resource<M: MonitorKind>(
     resource: &Arc<MonitorResource<M>>,
     arguments: &M::Arguments,
     find: &dyn Fn(&ObjectReference) -> ReferenceState,
 ) -> CachedResource<M> {
     let metadata = kube::Resource::meta(&**resource);
-    let place = (namespace(metadata), name(metadata));
-    let mut builder = JobBuilder::new::<M>(arguments, place, ReferenceResolver::new(place.0, find));
+    let identity = (namespace(metadata), name(metadata));
+    let mut builder = JobBuilder::new::<M>(
+        arguments,
+        identity,
+        ReferenceResolver::new(identity.0, find),
+    );
     let (jobs, problems) = builder.jobs::<M>(arguments, &resource.spec);
-    let (namespace, name) = (builder.namespace.to_owned(), builder.name.to_owned());
+    let namespace = builder.namespace.to_owned();
+    let name = builder.name.to_owned();
     let read = builder.reader.into_read();
     CachedResource {
         resource: resource.clone(),
@@ -168,8 +176,8 @@ impl ResourceReport {
         }
         let is_it = |it: &&Self| it.namespace == self.namespace && it.name == self.name;
         let before = before.iter().find(is_it);
-        let said = before.map_or(&[][..], |before| &before.problems);
-        for problem in self.problems.iter().filter(|it| !said.contains(it)) {
+        let logged = before.map_or(&[][..], |before| &before.problems);
+        for problem in self.problems.iter().filter(|it| !logged.contains(it)) {
             tracing::warn!(
                 component,
                 "{kind} {}/{}: {problem}",
@@ -193,7 +201,7 @@ impl ResourceReport {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
         shown.insert("name", Value::from(&*self.name));
-        shown.insert("last_reconcile", Value::from(moment(Some(self.at))));
+        shown.insert("last_reconcile", Value::from(format_time(Some(self.at))));
         if !self.problems.is_empty() {
             shown.insert("reconcile_error", Value::from(self.problems.join("\n")));
         }

@@ -32,7 +32,7 @@ pub(super) enum DiscoveryConfig {
 
 /// The running discovery tasks.
 pub(super) struct DiscoveryTasks {
-    board: Arc<WatchStatus>,
+    watch_status: Arc<WatchStatus>,
     memory: MemoryBudget,
     followed: Vec<RunningDiscovery>,
 }
@@ -52,10 +52,10 @@ pub(super) struct DiscoveryResult {
 }
 
 impl DiscoveryTasks {
-    pub(super) fn new(board: Arc<WatchStatus>, memory: MemoryBudget) -> Self {
+    pub(super) fn new(watch_status: Arc<WatchStatus>, memory: MemoryBudget) -> Self {
         let followed = Vec::new();
         Self {
-            board,
+            watch_status,
             memory,
             followed,
         }
@@ -70,15 +70,15 @@ impl DiscoveryTasks {
                 let last: Arc<Mutex<DiscoveryResult>> = Arc::default();
                 let mut task = JoinSet::new();
                 let list = (*list).clone();
-                let said = DiscoverySink {
+                let sink = DiscoverySink {
                     last: last.clone(),
-                    board: self.board.clone(),
+                    watch_status: self.watch_status.clone(),
                     memory: self.memory.clone(),
                 };
                 task.spawn(engine::graph::restart_on_panic(
                     "ScrapeConfig discovery",
-                    (list.clone(), said),
-                    |(list, sink)| follow(list, sink),
+                    (list.clone(), sink),
+                    |(list, sink)| follow_discovery(list, sink),
                 ));
                 self.followed.push(RunningDiscovery {
                     list,
@@ -120,7 +120,7 @@ impl RunningDiscovery {
 #[derive(Clone)]
 struct DiscoverySink {
     last: Arc<Mutex<DiscoveryResult>>,
-    board: Arc<WatchStatus>,
+    watch_status: Arc<WatchStatus>,
     memory: MemoryBudget,
 }
 
@@ -130,7 +130,7 @@ impl DiscoverySink {
         let targets = targets.or_else(|| last.targets.clone());
         if last.targets != targets || last.problem != problem {
             *last = DiscoveryResult { targets, problem };
-            self.board.notice();
+            self.watch_status.notice();
         }
     }
 }
@@ -146,51 +146,52 @@ impl TargetSink for DiscoverySink {
     }
 }
 
-async fn follow(list: DiscoveryConfig, said: DiscoverySink) {
-    let ended = match list {
+async fn follow_discovery(list: DiscoveryConfig, sink: DiscoverySink) {
+    let error = match list {
         DiscoveryConfig::Http(arguments) => {
-            run_discovery::<http::HttpDiscovery>(arguments, &said).await
+            run_discovery::<http::HttpDiscovery>(arguments, &sink).await
         }
         DiscoveryConfig::Consul(arguments) => {
-            run_discovery::<consul::ConsulDiscovery>(arguments, &said).await
+            run_discovery::<consul::ConsulDiscovery>(arguments, &sink).await
         }
         DiscoveryConfig::Ec2(arguments) => {
-            run_discovery::<ec2::Ec2Discovery>(arguments, &said).await
+            run_discovery::<ec2::Ec2Discovery>(arguments, &sink).await
         }
         DiscoveryConfig::Lightsail(arguments) => {
-            run_discovery::<lightsail::LightsailDiscovery>(arguments, &said).await
+            run_discovery::<lightsail::LightsailDiscovery>(arguments, &sink).await
         }
         DiscoveryConfig::Names(arguments) => {
             let search = dns::DnsDiscovery::new(arguments, dns::DnsLookupMetrics::default());
-            search.follow(&said, CancellationToken::new()).await;
+            search.follow(&sink, CancellationToken::new()).await;
             return;
         }
         DiscoveryConfig::Files(arguments) => {
             let search = file::FileDiscovery::new(arguments, "".into(), Counter::default());
             match search.map(Arc::new) {
-                Ok(search) => match search.follow(&said).await {},
+                Ok(search) => match search.follow(&sink).await {},
                 Err(error) => error.to_string(),
             }
         }
         DiscoveryConfig::Cluster(arguments) => {
             match kubernetes::KubernetesDiscovery::new(arguments) {
                 Ok(search) => {
-                    let meters = kubernetes::WatchMetrics {
+                    let metrics = kubernetes::WatchMetrics {
                         failures: Counter::default(),
                         events: &|_| WatchEventCounters::default(),
                     };
-                    search.follow(&said, meters).await
+                    search.follow(&sink, metrics).await
                 }
                 Err(error) => error.to_string(),
             }
         }
     };
-    said.failed(ended);
+
+    sink.failed(error);
 }
 
 /// Polls a discovery source indefinitely. Returns only if the source cannot be created, with the
 /// reason.
-async fn run_discovery<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
+async fn run_discovery<S: TargetSource>(arguments: S::Arguments, sink: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
         Err(error) => return error.to_string(),
@@ -199,9 +200,9 @@ async fn run_discovery<S: TargetSource>(arguments: S::Arguments, said: &Discover
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        match response_memory::scope(said.memory.clone(), source.list_targets()).await {
-            Ok(targets) => said.update(targets, None),
-            Err(error) => said.set(None, Some(error.to_string())),
+        match response_memory::scope(sink.memory.clone(), source.list_targets()).await {
+            Ok(targets) => sink.update(targets, None),
+            Err(error) => sink.set(None, Some(error.to_string())),
         }
     }
 }

@@ -100,7 +100,9 @@ impl fmt::Display for PortReference {
 }
 
 /// Treats one invalid job as invalidating all jobs of the resource.
-pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, ComponentError>) -> (Vec<ScrapeJob>, Vec<String>) {
+pub(super) fn all_or_nothing(
+    jobs: Result<Vec<ScrapeJob>, ComponentError>,
+) -> (Vec<ScrapeJob>, Vec<String>) {
     match jobs {
         Ok(jobs) => (jobs, Vec::new()),
         Err(error) => (Vec::new(), vec![error.to_string()]),

@@ -61,7 +61,7 @@ struct CachedScraper {
 pub(super) type JobErrors = BTreeMap<Arc<str>, String>;
 
 /// Returns a job's targets before relabeling.
-pub(super) fn find(
+pub(super) fn discovered_targets(
     world: &mut ClusterObjects,
     job: &ScrapeJob,
     lists: &DiscoveryTasks,
@@ -92,7 +92,7 @@ fn select_targets(world: &ClusterObjects, objects: &ObjectSelector) -> Vec<Targe
 }
 
 /// Relabels and resolves a target. Returns `None` if the rules drop it.
-pub(super) fn resolve(
+pub(super) fn resolve_target(
     job: &ScrapeJob,
     target: &Target,
     (set, scratch): (&mut LabelSet, &mut RelabelScratch),
@@ -111,6 +111,7 @@ pub(super) fn resolve(
             set.set(name, value);
         }
     }
+
     for (name, values) in &scrape.params {
         let name = format!("__param_{name}");
         if let Some(value) = values.first()
@@ -119,6 +120,7 @@ pub(super) fn resolve(
             set.set(&name, value);
         }
     }
+
     if !job.rules.apply(set, scratch) {
         return None;
     }
@@ -141,22 +143,26 @@ impl ScraperCache {
         &mut self,
         jobs: impl Iterator<Item = (Arc<ScrapeJob>, Vec<Target>)>,
         ctx: &ComponentContext,
-        kept: &ReloadState,
+        state: &ReloadState,
     ) -> (Plan<JobContext>, JobErrors) {
-        let (mut plan, mut faults) = (Vec::new(), JobErrors::new());
-        let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
+        let mut plan = Vec::new();
+        let mut faults = JobErrors::new();
+        let mut set = LabelSet::new();
+        let mut scratch = RelabelScratch::default();
         let mut seen: HashMap<u64, Vec<Arc<ScrapeJob>>> = HashMap::new();
         let mut names = HashSet::new();
-        for (job, found) in jobs {
+
+        for (job, discovered) in jobs {
             names.insert(job.name.clone());
             let mut targets = BTreeMap::new();
-            for target in found {
-                match resolve(&job, &target, (&mut set, &mut scratch)) {
+            for target in discovered {
+                match resolve_target(&job, &target, (&mut set, &mut scratch)) {
                     None => {}
                     Some(Ok(target)) => drop(targets.insert(target.hash(), target)),
                     Some(Err(error)) => drop(faults.insert(job.name.clone(), error.to_string())),
                 }
             }
+
             let limit = job.scrape.target_limit;
             let is_over = limit > 0 && targets.len() as u64 > limit;
             if is_over {
@@ -166,7 +172,8 @@ impl ScraperCache {
                 );
                 faults.insert(job.name.clone(), why);
             }
-            let work = match self.asker(&job, is_over, ctx, kept) {
+
+            let work = match self.job_context(&job, is_over, ctx, state) {
                 Ok(work) => work,
                 Err(error) => {
                     faults.insert(job.name.clone(), error.to_string());
@@ -186,6 +193,7 @@ impl ScraperCache {
                 }
             }
         }
+
         self.known.retain(|name, _| names.contains(name));
         let used: Vec<_> = self.known.values().map(|it| it.job.clone()).collect();
         let is_used = |arguments: &HttpClientArguments| {
@@ -195,12 +203,12 @@ impl ScraperCache {
         (plan, faults)
     }
 
-    fn asker(
+    fn job_context(
         &mut self,
         job: &Arc<ScrapeJob>,
         is_over: bool,
         ctx: &ComponentContext,
-        kept: &ReloadState,
+        state: &ReloadState,
     ) -> Result<Arc<JobContext>, ComponentError> {
         if let Some(known) = self.known.get(&job.name)
             && known.is_over == is_over
@@ -208,6 +216,7 @@ impl ScraperCache {
         {
             return Ok(known.work.clone());
         }
+
         let arguments = &job.scrape.client;
         let known = self.clients.iter().find(|(known, _)| known == arguments);
         let client = match known {
@@ -218,15 +227,16 @@ impl ScraperCache {
                 client
             }
         };
-        let work = JobContext::new(&job.scrape, client, job.series_rules.clone(), ctx, kept);
+
+        let work = JobContext::new(&job.scrape, client, job.series_rules.clone(), ctx, state);
         let work = if is_over { work.with_too_many() } else { work };
-        let asker = CachedScraper {
+        let scraper = CachedScraper {
             job: job.clone(),
             is_over,
             work: Arc::new(work),
         };
-        let work = asker.work.clone();
-        self.known.insert(job.name.clone(), asker);
+        let work = scraper.work.clone();
+        self.known.insert(job.name.clone(), scraper);
         Ok(work)
     }
 }

@@ -32,7 +32,7 @@ use super::{
         AttachMetadata, EndpointSettings, JobBuilder, JobTargets, NamespaceSelector,
         ObjectSelector, ScrapeJob, ScrapeLimits,
     },
-    monitor::{MonitorKind, PortReference, read, whole},
+    monitor::{MonitorKind, PortReference, all_or_nothing, read},
     selection::LabelSelection,
 };
 
@@ -84,7 +84,7 @@ impl MonitorKind for PodMonitor {
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        whole(
+        all_or_nothing(
             read::<PodMonitorSpec>(spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| {
@@ -103,7 +103,7 @@ impl PodMonitorSpec {
     fn job(
         &self,
         builder: &JobBuilder<'_>,
-        at: usize,
+        index: usize,
         endpoint: &PodMonitorEndpoint,
     ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
@@ -111,6 +111,7 @@ impl PodMonitorSpec {
             rules.drop_ended_pods()?;
         }
         let selection = LabelSelection::new(&self.selector, "pod", &mut rules)?;
+
         let target_port = endpoint.target_port.as_ref();
         let named = endpoint.port.clone().filter(|port| !port.is_empty());
         let number = endpoint.port_number.filter(|number| *number != 0);
@@ -119,6 +120,7 @@ impl PodMonitorSpec {
         if let Some(port) = port.as_ref().or(target_port) {
             rules.keep_port(port)?;
         }
+
         for (from, to) in [
             ("__meta_kubernetes_namespace", "namespace"),
             ("__meta_kubernetes_pod_container_name", "container"),
@@ -130,6 +132,7 @@ impl PodMonitorSpec {
             let label = sanitize(label);
             rules.copy_some(&format!("__meta_kubernetes_pod_label_{label}"), &label)?;
         }
+
         rules.set("job", &format!("{}/{}", builder.namespace, builder.name))?;
         if !self.job_label.is_empty() {
             let label = sanitize(&self.job_label);
@@ -140,8 +143,9 @@ impl PodMonitorSpec {
             rules.set("endpoint", &port.to_string())?;
         }
         builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
+
         Ok(ScrapeJob {
-            name: builder.job_name("podMonitor", &at.to_string()),
+            name: builder.job_name("podMonitor", &index.to_string()),
             scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
             source: JobTargets::Objects(ObjectSelector {
                 role: DiscoveryRole::Pod,

@@ -30,9 +30,9 @@ use super::{
     component::OperatorComponent,
     job::{
         EndpointSettings, JobBuilder, JobTargets, NamespaceSelector, ObjectSelector, ScrapeJob,
-        ScrapeLimits, targets,
+        ScrapeLimits, static_targets,
     },
-    monitor::{MonitorKind, read, whole},
+    monitor::{MonitorKind, all_or_nothing, read},
     rules::RuleList,
     selection::LabelSelection,
 };
@@ -117,7 +117,7 @@ impl MonitorKind for Probe {
         if let (Some(all), Some(prober)) = (spec.as_object_mut(), prober) {
             all.extend(prober);
         }
-        whole(
+        all_or_nothing(
             read::<ProbeSpec>(&spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| Ok(vec![spec.job(builder)?])),
@@ -130,6 +130,7 @@ impl ProbeSpec {
         if self.prober.url.is_empty() {
             return Err("prober.url is required".into());
         }
+
         let mut scrape = builder.scrape(&self.exchange, &self.limits)?;
         if !self.exchange.has_path() {
             scrape.metrics_path = "/probe".to_owned();
@@ -141,6 +142,7 @@ impl ProbeSpec {
             let module = vec![self.module.clone()];
             scrape.params.insert("module".to_owned(), module);
         }
+
         let mut rules = builder.rules()?;
         if !self.job_name.is_empty() {
             rules.set("job", &self.job_name)?;
@@ -174,7 +176,10 @@ impl ProbeSpec {
         labels
             .entry("namespace".to_owned())
             .or_insert_with(namespace);
-        Ok(JobTargets::Static(targets(&listed.addresses, &labels)))
+        Ok(JobTargets::Static(static_targets(
+            &listed.addresses,
+            &labels,
+        )))
     }
 
     fn ingresses(
@@ -197,12 +202,14 @@ impl ProbeSpec {
             replacement: "${1}://${2}${3}".to_owned(),
             ..RuleSettings::default()
         })?;
+
         rules.copy("__meta_kubernetes_namespace", "namespace")?;
         rules.copy("__meta_kubernetes_ingress_name", "ingress")?;
         rules.copy_some("__address__", "__tmp_ingress_address")?;
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
         builder.relabel(rules, "relabelingConfigs", &ingress.relabeling_configs)?;
+
         Ok(JobTargets::Objects(ObjectSelector {
             role: DiscoveryRole::Ingress,
             namespaces: ingress.namespace_selector.namespaces(builder.namespace),

@@ -33,11 +33,13 @@ use super::{
     arguments::{Arguments, FixedRoleArguments},
     component::OperatorComponent,
     http::HttpClientFields,
-    job::{EndpointSettings, JobBuilder, JobTargets, ScrapeJob, ScrapeLimits, targets},
+    job::{EndpointSettings, JobBuilder, JobTargets, ScrapeJob, ScrapeLimits, static_targets},
     lists::DiscoveryConfig,
     monitor::{MonitorKind, read},
     searches::KubernetesSdConfig,
-    services::{ConsulSdConfig, DnsSdConfig, Ec2SdConfig, LightsailSdConfig, SdConfig, interval},
+    services::{
+        ConsulSdConfig, DnsSdConfig, Ec2SdConfig, LightsailSdConfig, SdConfig, parse_interval,
+    },
 };
 
 /// Default refresh intervals of HTTP and file discovery.
@@ -123,16 +125,17 @@ impl MonitorKind for ScrapeConfig {
             Ok(spec) => spec,
             Err(error) => return (Vec::new(), vec![error.to_string()]),
         };
-        let (mut jobs, mut problems) = (Vec::new(), unknown(json));
+        let mut jobs = Vec::new();
+        let mut problems = unsupported_fields(json);
         let found = [
-            searches("static", "staticConfigs", &spec.static_configs, builder),
-            searches("http", "httpSDConfigs", &spec.servers, builder),
-            searches("file", "fileSDConfigs", &spec.files, builder),
-            searches("kubernetes", "kubernetesSDConfigs", &spec.clusters, builder),
-            searches("consul", "consulSDConfigs", &spec.consuls, builder),
-            searches("dns", "dnsSDConfigs", &spec.names, builder),
-            searches("ec2", "ec2SDConfigs", &spec.ec2, builder),
-            searches("lightsail", "lightSailSDConfigs", &spec.lightsail, builder),
+            convert_sources("static", "staticConfigs", &spec.static_configs, builder),
+            convert_sources("http", "httpSDConfigs", &spec.servers, builder),
+            convert_sources("file", "fileSDConfigs", &spec.files, builder),
+            convert_sources("kubernetes", "kubernetesSDConfigs", &spec.clusters, builder),
+            convert_sources("consul", "consulSDConfigs", &spec.consuls, builder),
+            convert_sources("dns", "dnsSDConfigs", &spec.names, builder),
+            convert_sources("ec2", "ec2SDConfigs", &spec.ec2, builder),
+            convert_sources("lightsail", "lightSailSDConfigs", &spec.lightsail, builder),
         ];
         for (kind, field, at, source) in found.into_iter().flatten() {
             match source.and_then(|source| spec.job(builder, kind, at, source)) {
@@ -145,7 +148,7 @@ impl MonitorKind for ScrapeConfig {
 }
 
 /// Converts each entry of a field to a source, along with its kind, field name and index.
-fn searches(
+fn convert_sources(
     kind: &'static str,
     field: &'static str,
     all: &[impl SdConfig],
@@ -173,7 +176,7 @@ const KNOWN: [&str; 7] = [
 ];
 
 /// Returns an error message for each unsupported service discovery field.
-fn unknown(spec: &serde_json::Value) -> Vec<String> {
+fn unsupported_fields(spec: &serde_json::Value) -> Vec<String> {
     let fields = spec.as_object().into_iter().flatten();
     let others = fields.filter(|(name, value)| {
         let has_some = value.as_array().is_some_and(|list| !list.is_empty());
@@ -188,13 +191,16 @@ fn unknown(spec: &serde_json::Value) -> Vec<String> {
 
 impl SdConfig for StaticConfig {
     fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
-        Ok(JobTargets::Static(targets(&self.targets, &self.labels)))
+        Ok(JobTargets::Static(static_targets(
+            &self.targets,
+            &self.labels,
+        )))
     }
 }
 
 impl SdConfig for FileSdConfig {
     fn source(&self, _: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
-        let every = interval(&self.refresh_interval, READ_INTERVAL)?;
+        let every = parse_interval(&self.refresh_interval, READ_INTERVAL)?;
         let arguments = file::Arguments::new(self.files.clone(), every)?;
         Ok(JobTargets::List(Box::new(DiscoveryConfig::Files(
             arguments,
@@ -204,7 +210,7 @@ impl SdConfig for FileSdConfig {
 
 impl SdConfig for HttpSdConfig {
     fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
-        let every = interval(&self.refresh_interval, ASK_INTERVAL)?;
+        let every = parse_interval(&self.refresh_interval, ASK_INTERVAL)?;
         let client = self.http.client(&builder.reader, builder.files)?;
         let arguments = http::Arguments::new(self.url.clone(), every, client)?;
         Ok(JobTargets::List(Box::new(DiscoveryConfig::Http(arguments))))

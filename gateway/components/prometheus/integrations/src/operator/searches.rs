@@ -46,17 +46,16 @@ struct RoleSelector {
 
 impl SdConfig for KubernetesSdConfig {
     fn source(&self, builder: &JobBuilder<'_>) -> Result<JobTargets, ComponentError> {
-        let role = role(&self.role)?;
+        let role = parse_role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
         if self.attach_metadata.node && !has_nodes {
-            let (place, role) = (
-                format!("{}/{}", builder.namespace, builder.name),
-                role.as_str(),
-            );
+            let resource = format!("{}/{}", builder.namespace, builder.name);
+            let role = role.as_str();
             tracing::warn!(
-                "ScrapeConfig {place}: attachMetadata has no effect for the role {role:?}"
+                "ScrapeConfig {resource}: attachMetadata has no effect for the role {role:?}"
             );
         }
+
         let server = self.server(builder)?;
         let selectors = self.selectors.iter().map(|selector| selector.read(role));
         let selectors: Vec<_> = selectors.collect::<Result<_, String>>()?;
@@ -73,6 +72,7 @@ impl SdConfig for KubernetesSdConfig {
                 has_nodes: has_nodes || role == DiscoveryRole::Node,
             }));
         }
+
         let arguments = kubernetes::Arguments {
             role,
             server: server.unwrap_or_else(|| builder.arguments.client.clone()),
@@ -114,9 +114,10 @@ impl KubernetesSdConfig {
 
 impl RoleSelector {
     fn read(&self, of: DiscoveryRole) -> Result<SelectorArguments, String> {
-        let role = role(&self.role).map_err(|why| format!("selectors: {why}"))?;
+        let role = parse_role(&self.role).map_err(|why| format!("selectors: {why}"))?;
         if !of.needs().contains(&role) {
-            let (role, of) = (role.as_str(), of.as_str());
+            let role = role.as_str();
+            let of = of.as_str();
             return Err(format!(
                 "selectors: the role {of:?} does not support selectors for {role:?}"
             ));
@@ -130,7 +131,7 @@ impl RoleSelector {
 }
 
 /// Parses a role, which resources capitalize.
-fn role(text: &str) -> Result<DiscoveryRole, String> {
+fn parse_role(text: &str) -> Result<DiscoveryRole, String> {
     let role = DiscoveryRole::from_value(&Value::from(text.to_lowercase()));
     role.map_err(|why| format!("role {why}"))
 }

@@ -45,6 +45,7 @@ impl LabelSelection {
                 source_labels.insert(0, format!("__meta_kubernetes_{kind}_label_{name}"));
                 regex = format!("{values};true");
             }
+
             let action = if is_wanted {
                 RelabelAction::Keep
             } else {
@@ -56,6 +57,7 @@ impl LabelSelection {
                 regex,
                 ..RuleSettings::default()
             })?;
+
             let value = values
                 .map(|values| RelabelPattern::new(&values))
                 .transpose();
@@ -66,11 +68,13 @@ impl LabelSelection {
             });
             Ok::<_, ComponentError>(())
         };
+
         for (label, value) in selector.match_labels.iter().flatten() {
             add(label, Some(std::slice::from_ref(value)), true)?;
         }
         for expression in selector.match_expressions.iter().flatten() {
-            let (label, values) = (&expression.key, expression.values.as_deref());
+            let label = &expression.key;
+            let values = expression.values.as_deref();
             match expression.operator.as_str() {
                 "In" => add(label, Some(values.unwrap_or_default()), true)?,
                 "NotIn" => add(label, Some(values.unwrap_or_default()), false)?,

@@ -34,7 +34,7 @@ use super::{
         AttachMetadata, EndpointSettings, JobBuilder, JobTargets, NamespaceSelector,
         ObjectSelector, ScrapeJob, ScrapeLimits,
     },
-    monitor::{MonitorKind, PortReference, read, whole},
+    monitor::{MonitorKind, PortReference, all_or_nothing, read},
     selection::LabelSelection,
 };
 
@@ -117,7 +117,7 @@ impl MonitorKind for ServiceMonitor {
         spec: &serde_json::Value,
         builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        whole(
+        all_or_nothing(
             read::<ServiceMonitorSpec>(spec)
                 .map_err(ComponentError::from)
                 .and_then(|spec| {
@@ -137,11 +137,12 @@ impl ServiceMonitorSpec {
         &self,
         builder: &JobBuilder<'_>,
         role: DiscoveryRole,
-        at: usize,
+        index: usize,
         endpoint: &ServiceMonitorEndpoint,
     ) -> Result<ScrapeJob, ComponentError> {
         let mut rules = builder.rules()?;
         let selection = LabelSelection::new(&self.selector, "service", &mut rules)?;
+
         let kind = match role {
             DiscoveryRole::EndpointSlice => "endpointslice",
             _ => "endpoint",
@@ -155,11 +156,12 @@ impl ServiceMonitorSpec {
             }
             port => rules.keep(&format!("__meta_kubernetes_{kind}_port_name"), port)?,
         }
-        let behind =
+
+        let target_ref =
             ["kind", "name"].map(|what| format!("__meta_kubernetes_{kind}_address_target_{what}"));
-        let behind = [&*behind[0], &*behind[1]];
-        rules.replace(&behind, "Node;(.*)", "node")?;
-        rules.replace(&behind, "Pod;(.*)", "pod")?;
+        let target_ref = [&*target_ref[0], &*target_ref[1]];
+        rules.replace(&target_ref, "Node;(.*)", "node")?;
+        rules.replace(&target_ref, "Pod;(.*)", "pod")?;
         for (from, to) in [
             ("__meta_kubernetes_namespace", "namespace"),
             ("__meta_kubernetes_service_name", "service"),
@@ -171,6 +173,7 @@ impl ServiceMonitorSpec {
         if endpoint.filter_running.unwrap_or(true) {
             rules.drop_ended_pods()?;
         }
+
         for (object, labels) in [
             ("service", &self.target_labels),
             ("pod", &self.pod_target_labels),
@@ -180,6 +183,7 @@ impl ServiceMonitorSpec {
                 rules.copy_some(&format!("__meta_kubernetes_{object}_label_{label}"), &label)?;
             }
         }
+
         rules.copy("__meta_kubernetes_service_name", "job")?;
         if !self.job_label.is_empty() {
             let label = sanitize(&self.job_label);
@@ -191,8 +195,9 @@ impl ServiceMonitorSpec {
             (port, _) => rules.set("endpoint", port)?,
         }
         builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
+
         Ok(ScrapeJob {
-            name: builder.job_name("serviceMonitor", &at.to_string()),
+            name: builder.job_name("serviceMonitor", &index.to_string()),
             scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
             source: JobTargets::Objects(ObjectSelector {
                 role,

@@ -11,7 +11,7 @@ use support::ArgumentError;
 
 use super::{
     http::HttpClientFields,
-    job::{JobBuilder, JobTargets, time},
+    job::{JobBuilder, JobTargets, parse_duration_field},
     lists::DiscoveryConfig,
 };
 
@@ -30,19 +30,21 @@ pub(super) trait SdConfig {
 }
 
 /// Parses `refreshInterval`.
-pub(super) fn interval(
+pub(super) fn parse_interval(
     text: &Option<String>,
     default: Duration,
 ) -> Result<Duration, ComponentError> {
     let text = text.as_deref();
-    text.map_or(Ok(default), |text| time("refreshInterval", text))
+    text.map_or(Ok(default), |text| {
+        parse_duration_field("refreshInterval", text)
+    })
 }
 
-fn checked(
+fn validated_source(
     list: DiscoveryConfig,
-    found: Result<(), ArgumentError>,
+    validation: Result<(), ArgumentError>,
 ) -> Result<JobTargets, ArgumentError> {
-    found?;
+    validation?;
     Ok(JobTargets::List(Box::new(list)))
 }
 
@@ -86,6 +88,7 @@ impl SdConfig for ConsulSdConfig {
                 return Err(format!("{name} is not supported: {instead}").into());
             }
         }
+
         let token = self.token_ref.as_ref();
         let or = |text: &Option<String>, other: &str| text.clone().unwrap_or(other.to_owned());
         let arguments = consul::Arguments {
@@ -102,11 +105,15 @@ impl SdConfig for ConsulSdConfig {
             services: self.services.clone(),
             tags: self.tags.clone(),
             node_meta: self.node_meta.clone(),
-            refresh_interval: interval(&self.refresh_interval, CONSUL_INTERVAL)?,
+            refresh_interval: parse_interval(&self.refresh_interval, CONSUL_INTERVAL)?,
             client: self.http.client(&builder.reader, builder.files)?,
         };
-        let found = arguments.check();
-        Ok(checked(DiscoveryConfig::Consul(arguments), found)?)
+
+        let validation = arguments.check();
+        Ok(validated_source(
+            DiscoveryConfig::Consul(arguments),
+            validation,
+        )?)
     }
 }
 
@@ -126,11 +133,14 @@ impl SdConfig for DnsSdConfig {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
-            refresh_interval: interval(&self.refresh_interval, DNS_INTERVAL)?,
+            refresh_interval: parse_interval(&self.refresh_interval, DNS_INTERVAL)?,
             kind: self.kind.clone().unwrap_or_else(|| "SRV".to_owned()),
         };
-        let found = arguments.check();
-        Ok(checked(DiscoveryConfig::Names(arguments), found)?)
+        let validation = arguments.check();
+        Ok(validated_source(
+            DiscoveryConfig::Names(arguments),
+            validation,
+        )?)
     }
 }
 
@@ -164,7 +174,7 @@ impl AwsFields {
             endpoint: self.endpoint.clone(),
             port: self.port.unwrap_or(80),
             profile: String::new(),
-            refresh_interval: interval(&self.refresh_interval, AWS_INTERVAL)?,
+            refresh_interval: parse_interval(&self.refresh_interval, AWS_INTERVAL)?,
             region: self.region.clone(),
             role_arn: self.role_arn.clone(),
             secret_key: read(&self.secret_key)?,

@@ -18,7 +18,7 @@ use super::{
     job::{JobBuilder, JobTargets, ObjectSelector, ScrapeJob},
     lists::DiscoveryConfig,
     monitor::MonitorKind,
-    plan::resolve,
+    plan::resolve_target,
     podmonitors::PodMonitor,
     probes::Probe,
     rules::RuleList,
@@ -31,7 +31,7 @@ const RULE: &str = "rule {\n target_label = \"__meta_foo\"\n replacement = \"bar
 const BEGIN: [&str; 2] = ["= bar > __meta_foo", "job > __tmp_prometheus_job_name"];
 
 /// Resolves references. Only `login` exists, with a user and a password.
-fn find(reference: &ObjectReference) -> ReferenceState {
+fn find_reference(reference: &ObjectReference) -> ReferenceState {
     let texts = match reference.name.as_str() {
         "login" => Ok([("user", "me"), ("password", "hidden")]),
         _ => Err(ReferenceError::NotFound(reference.clone())),
@@ -46,16 +46,16 @@ fn find(reference: &ObjectReference) -> ReferenceState {
 }
 
 /// Builds the jobs of the resource `shop/web`.
-fn jobs<M: MonitorKind>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>) {
+fn build_jobs<M: MonitorKind>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>) {
     let arguments = format!("forward_to = []\n{RULE}\n{arguments}");
     let arguments: M::Arguments = decode(&arguments).unwrap();
-    let reader = ReferenceResolver::new("shop", &find);
+    let reader = ReferenceResolver::new("shop", &find_reference);
     let mut builder = JobBuilder::new::<M>(&arguments, ("shop", "web"), reader);
     builder.jobs::<M>(&arguments, &spec)
 }
 
-fn job<M: MonitorKind>(spec: Json) -> ScrapeJob {
-    let (mut jobs, problems) = jobs::<M>("", spec);
+fn build_job<M: MonitorKind>(spec: Json) -> ScrapeJob {
+    let (mut jobs, problems) = build_jobs::<M>("", spec);
     assert_eq!(problems, [""; 0]);
     assert_eq!(jobs.len(), 1);
     jobs.remove(0)
@@ -63,7 +63,7 @@ fn job<M: MonitorKind>(spec: Json) -> ScrapeJob {
 
 /// Parses rules in a shorthand: `keep a;b ~ regex`, `a > target`, `a;b ~ regex > target`,
 /// `a ~ regex = text > target`, `= text > target`. An at sign expands to `__meta_kubernetes_`.
-fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
+fn parse_rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
     let mut rules = RuleList::default();
     for line in lines {
         let mut settings = RuleSettings::default();
@@ -74,6 +74,7 @@ fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
             settings.replacement = text.to_owned();
             sources = "";
         }
+
         for (word, action) in [
             ("keep ", RelabelAction::Keep),
             ("drop ", RelabelAction::Drop),
@@ -87,6 +88,7 @@ fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
             (sources, settings.regex) = (names, regex.to_owned());
             settings.replacement = text.to_owned();
         }
+
         let sources = sources.split(';').filter(|name| !name.is_empty());
         settings.source_labels = sources
             .map(|name| name.replace('@', "__meta_kubernetes_"))
@@ -96,11 +98,11 @@ fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
     rules.done()
 }
 
-fn all<'a>(lines: &'a [&'a str]) -> RelabelRules {
-    rules(BEGIN.into_iter().chain(lines.iter().copied()))
+fn rules_with_prelude<'a>(lines: &'a [&'a str]) -> RelabelRules {
+    parse_rules(BEGIN.into_iter().chain(lines.iter().copied()))
 }
 
-fn objects(role: DiscoveryRole, namespaces: &[&str], has_nodes: bool, found: &JobTargets) {
+fn assert_selects(role: DiscoveryRole, namespaces: &[&str], has_nodes: bool, found: &JobTargets) {
     let JobTargets::Objects(found) = found else {
         panic!("{found:?}");
     };
@@ -115,11 +117,11 @@ fn objects(role: DiscoveryRole, namespaces: &[&str], has_nodes: bool, found: &Jo
 
 #[test]
 fn minimal_service_monitor_selects_own_namespace() {
-    let found = job::<ServiceMonitor>(json!({ "endpoints": [{}] }));
+    let found = build_job::<ServiceMonitor>(json!({ "endpoints": [{}] }));
     assert_eq!(&*found.name, "serviceMonitor/shop/web/0");
     assert_eq!(found.scrape, scrape::Arguments::default());
-    objects(DiscoveryRole::Endpoints, &["shop"], false, &found.source);
-    let expected = all(&[
+    assert_selects(DiscoveryRole::Endpoints, &["shop"], false, &found.source);
+    let expected = rules_with_prelude(&[
         "@endpoint_address_target_kind;@endpoint_address_target_name ~ Node;(.*) > node",
         "@endpoint_address_target_kind;@endpoint_address_target_name ~ Pod;(.*) > pod",
         "@namespace > namespace",
@@ -165,14 +167,15 @@ fn service_monitor_with_all_fields() {
             }],
         }],
     });
-    let found = job::<ServiceMonitor>(spec);
-    objects(
+
+    let found = build_job::<ServiceMonitor>(spec);
+    assert_selects(
         DiscoveryRole::Endpoints,
         &["one", "two"],
         true,
         &found.source,
     );
-    let expected = all(&[
+    let expected = rules_with_prelude(&[
         "keep @service_label_foo;@service_labelpresent_foo ~ (bar);true",
         "keep @service_label_key;@service_labelpresent_key ~ (v0|v1);true",
         "drop @service_label_key;@service_labelpresent_key ~ (v2|v3);true",
@@ -194,7 +197,8 @@ fn service_monitor_with_all_fields() {
         "foo > bar",
     ]);
     assert_eq!(found.rules, expected);
-    assert_eq!(found.series_rules, rules(["foo > bar"]));
+    assert_eq!(found.series_rules, parse_rules(["foo > bar"]));
+
     let scrape = &found.scrape;
     let times = (scrape.scrape_interval, scrape.scrape_timeout);
     assert_eq!(times, (Duration::from_secs(720), Duration::from_secs(17)));
@@ -210,13 +214,14 @@ fn service_monitor_with_all_fields() {
         ],
         [101, 102, 103, 104, 105, 15 << 20]
     );
-    let place = (
+    let url_parts = (
         &*scrape.scheme,
         &*scrape.metrics_path,
         &*scrape.params["a"][0],
     );
-    assert_eq!(place, ("https", "/foo", "b"));
+    assert_eq!(url_parts, ("https", "/foo", "b"));
     assert!(scrape.honor_labels && !scrape.honor_timestamps);
+
     let client = &scrape.client;
     assert_eq!(client.enable_http2, Some(false));
     assert_eq!(
@@ -229,21 +234,21 @@ fn service_monitor_with_all_fields() {
 
 #[test]
 fn target_port_by_name_or_number_with_endpoint_slices() {
-    for (port, kept) in [
+    for (port, keep_rule) in [
         (json!("http"), "keep @pod_container_port_name ~ http"),
         (json!(4242), "keep @pod_container_port_number ~ 4242"),
     ] {
         let spec = json!({ "endpoints": [{ "targetPort": port }] });
-        let (found, _) = jobs::<ServiceMonitor>("kubernetes_role = \"endpointslice\"", spec);
-        objects(
+        let (found, _) = build_jobs::<ServiceMonitor>("kubernetes_role = \"endpointslice\"", spec);
+        assert_selects(
             DiscoveryRole::EndpointSlice,
             &["shop"],
             false,
             &found[0].source,
         );
         let endpoint = format!("= {} > endpoint", port.as_str().unwrap_or("4242"));
-        let expected = all(&[
-            kept,
+        let expected = rules_with_prelude(&[
+            keep_rule,
             "@endpointslice_address_target_kind;@endpointslice_address_target_name ~ Node;(.*) > node",
             "@endpointslice_address_target_kind;@endpointslice_address_target_name ~ Pod;(.*) > pod",
             "@namespace > namespace",
@@ -271,7 +276,8 @@ fn pod_monitor_selects_pods() {
             { "targetPort": "8081" },
         ],
     });
-    let (found, problems) = jobs::<PodMonitor>("", spec);
+
+    let (found, problems) = build_jobs::<PodMonitor>("", spec);
     assert_eq!(problems, [""; 0]);
     let names: Vec<&str> = found.iter().map(|job| &*job.name).collect();
     assert_eq!(
@@ -282,6 +288,7 @@ fn pod_monitor_selects_pods() {
             "podMonitor/shop/web/2"
         ]
     );
+
     let ended = "drop @pod_phase ~ (Failed|Succeeded)";
     for (job, before, port, endpoint) in [
         (
@@ -303,7 +310,7 @@ fn pod_monitor_selects_pods() {
             Some("= 8081 > endpoint"),
         ),
     ] {
-        objects(DiscoveryRole::Pod, &[], false, &job.source);
+        assert_selects(DiscoveryRole::Pod, &[], false, &job.source);
         let middle = [
             "keep @pod_label_foo;@pod_labelpresent_foo ~ (bar);true",
             port,
@@ -317,7 +324,7 @@ fn pod_monitor_selects_pods() {
         let lines = before.into_iter().chain(middle).chain(endpoint);
         assert_eq!(
             job.rules,
-            rules(BEGIN.into_iter().chain(lines)),
+            parse_rules(BEGIN.into_iter().chain(lines)),
             "{}",
             job.name
         );
@@ -341,12 +348,12 @@ fn scrape_class_fills_unset_fields() {
         let fields = of_endpoint.as_object().cloned().unwrap();
         endpoint.as_object_mut().unwrap().extend(fields);
         let spec = json!({ "scrapeClass": class, "podMetricsEndpoints": [endpoint] });
-        jobs::<PodMonitor>(&classes, spec)
+        build_jobs::<PodMonitor>(&classes, spec)
     };
     for (named, class) in [("mesh", "mesh"), ("", "usual")] {
         let (found, problems) = monitor(named, json!({}));
         assert_eq!(problems, [""; 0]);
-        objects(DiscoveryRole::Pod, &["shop"], true, &found[0].source);
+        assert_selects(DiscoveryRole::Pod, &["shop"], true, &found[0].source);
         let client = &found[0].scrape.client;
         assert_eq!(
             client.tls_config.as_ref().unwrap().ca_file,
@@ -354,7 +361,7 @@ fn scrape_class_fills_unset_fields() {
         );
         let token = client.authorization.as_ref().unwrap().credentials.clone();
         assert_eq!(token, Some(Secret::new(class.to_owned())));
-        let expected = all(&[
+        let expected = rules_with_prelude(&[
             "drop @pod_phase ~ (Failed|Succeeded)",
             "@namespace > namespace",
             "@pod_container_name > container",
@@ -366,7 +373,7 @@ fn scrape_class_fills_unset_fields() {
         assert_eq!(found[0].rules, expected);
         assert_eq!(
             found[0].series_rules,
-            rules(["own > y", &*format!("b > {class}")])
+            parse_rules(["own > y", &*format!("b > {class}")])
         );
     }
 
@@ -410,9 +417,9 @@ fn probe_with_static_and_ingress_targets() {
             "relabelingConfigs": [{ "targetLabel": "foo", "replacement": "bar", "action": "replace" }],
         } },
     });
-    let found = job::<Probe>(spec);
+    let found = build_job::<Probe>(spec);
     assert_eq!(&*found.name, "probe/shop/web");
-    let expected = all(&[
+    let expected = rules_with_prelude(&[
         "__address__ > __param_target",
         "__param_target > instance",
         "= blackbox:9115 > __address__",
@@ -429,22 +436,22 @@ fn probe_with_static_and_ingress_targets() {
     let targets = vec![target("prometheus.io"), target("promcon.io")];
     assert_eq!(found.source, JobTargets::Static(targets));
     let scrape = &found.scrape;
-    let place = (
+    let url_parts = (
         &*scrape.scheme,
         &*scrape.metrics_path,
         &*scrape.params["module"][0],
     );
-    assert_eq!(place, ("https", "/probe", "http_2xx"));
+    assert_eq!(url_parts, ("https", "/probe", "http_2xx"));
     assert_eq!(scrape.client.proxy_url, "http://proxy:1");
     assert_eq!(scrape.scrape_timeout, Duration::from_secs(15));
 
-    let found = job::<Probe>(json!({
+    let found = build_job::<Probe>(json!({
         "jobName": "looks", "prober": { "url": "foo.bar", "path": "/x" },
         "targets": { "ingress": { "selector": { "matchLabels": { "foo": "bar" } } } },
     }));
-    objects(DiscoveryRole::Ingress, &["shop"], false, &found.source);
+    assert_selects(DiscoveryRole::Ingress, &["shop"], false, &found.source);
     assert_eq!(found.scrape.metrics_path, "/x");
-    let expected = all(&[
+    let expected = rules_with_prelude(&[
         "= looks > job",
         "keep @ingress_label_foo;@ingress_labelpresent_foo ~ (bar);true",
         "@ingress_scheme;__address__;@ingress_path ~ (.+);(.+);(.+) = ${1}://${2}${3} > __param_target",
@@ -470,7 +477,8 @@ fn scrape_config_with_static_and_http_discovery() {
         "httpSDConfigs": [{ "url": "http://lists/targets", "refreshInterval": "1m" }, { "url": "?" }],
         "gceSDConfigs": [{ "project": "a" }],
     });
-    let (found, problems) = jobs::<ScrapeConfig>("", spec);
+
+    let (found, problems) = build_jobs::<ScrapeConfig>("", spec);
     assert_eq!(problems.len(), 2, "{problems:?}");
     assert!(problems[0].contains("gceSDConfigs is not supported"));
     assert!(
@@ -485,14 +493,16 @@ fn scrape_config_with_static_and_http_discovery() {
             "scrapeConfig/shop/web/http/0"
         ]
     );
+
     let from = [
         "= shop > @scrapeconfig_namespace",
         "= web > @scrapeconfig_name",
     ]
     .map(|line| line.replace('@', "__meta_kubernetes_"));
     let from: Vec<&str> = from.iter().map(String::as_str).collect();
-    assert_eq!(found[0].rules, all(&from));
-    assert_eq!(found[1].rules, all(&from));
+    assert_eq!(found[0].rules, rules_with_prelude(&from));
+    assert_eq!(found[1].rules, rules_with_prelude(&from));
+
     let scrape = &found[0].scrape;
     assert_eq!((&*scrape.scheme, &*scrape.metrics_path), ("https", "/m"));
     assert!(!scrape.enable_compression);
@@ -510,7 +520,7 @@ fn scrape_config_with_static_and_http_discovery() {
 fn scrape_config_with_file_and_kubernetes_discovery() {
     let source = |field: &str, config: Json| {
         let spec = json!({ "jobName": "mine", field: [config] });
-        let (mut found, problems) = jobs::<ScrapeConfig>("", spec);
+        let (mut found, problems) = build_jobs::<ScrapeConfig>("", spec);
         match problems.into_iter().next() {
             Some(problem) => Err(problem),
             None => Ok(found.remove(0)),
@@ -518,7 +528,7 @@ fn scrape_config_with_file_and_kubernetes_discovery() {
     };
     let found = source("fileSDConfigs", json!({ "files": ["/tmp/myfile.json"] })).unwrap();
     assert_eq!(&*found.name, "scrapeConfig/shop/web/file/0");
-    let expected = all(&[
+    let expected = rules_with_prelude(&[
         "= mine > job",
         "= shop > __meta_kubernetes_scrapeconfig_namespace",
         "= web > __meta_kubernetes_scrapeconfig_name",
@@ -532,15 +542,15 @@ fn scrape_config_with_file_and_kubernetes_discovery() {
     let pods = found(json!({
         "role": "Pod", "namespaces": { "names": ["a", "b"] }, "attachMetadata": { "node": true },
     }));
-    objects(DiscoveryRole::Pod, &["a", "b"], true, &pods.unwrap().source);
-    objects(
+    assert_selects(DiscoveryRole::Pod, &["a", "b"], true, &pods.unwrap().source);
+    assert_selects(
         DiscoveryRole::Node,
         &[],
         true,
         &found(json!({ "role": "Node" })).unwrap().source,
     );
     let service = json!({ "role": "Service", "attachMetadata": { "node": true } });
-    objects(
+    assert_selects(
         DiscoveryRole::Service,
         &[],
         false,
@@ -595,7 +605,7 @@ fn scrape_config_with_file_and_kubernetes_discovery() {
 fn scrape_config_with_consul_dns_and_aws_discovery() {
     let key = |key: &str| json!({ "name": "login", "key": key });
     let source = |field: &str, config: Json| {
-        let (mut found, problems) = jobs::<ScrapeConfig>("", json!({ field: [config] }));
+        let (mut found, problems) = build_jobs::<ScrapeConfig>("", json!({ field: [config] }));
         assert_eq!(problems, [""; 0]);
         found.remove(0).source
     };
@@ -654,7 +664,7 @@ fn scrape_config_with_consul_dns_and_aws_discovery() {
             "does not exist",
         ),
     ] {
-        let (found, problems) = jobs::<ScrapeConfig>("", json!({ field: [config] }));
+        let (found, problems) = build_jobs::<ScrapeConfig>("", json!({ field: [config] }));
         assert!(
             found.is_empty() && problems[0].contains(words),
             "{problems:?}\nnot: {words}"
@@ -693,12 +703,13 @@ fn invalid_endpoint_rejects_whole_monitor() {
         (json!({ "scheme": "ftp" }), "scheme must be"),
     ] {
         let spec = json!({ "endpoints": [{ "port": "a" }, endpoint] });
-        let (found, problems) = jobs::<ServiceMonitor>("", spec);
+        let (found, problems) = build_jobs::<ServiceMonitor>("", spec);
         assert!(found.is_empty() && problems.len() == 1);
         assert!(problems[0].contains(words), "{problems:?}\nnot: {words}");
     }
+
     let spec = json!({ "endpoints": [{ "bearerTokenFile": "/token" }] });
-    let (found, _) = jobs::<ServiceMonitor>("allow_arbitrary_file_access = true", spec);
+    let (found, _) = build_jobs::<ServiceMonitor>("allow_arbitrary_file_access = true", spec);
     assert_eq!(found[0].scrape.client.bearer_token_file, "/token");
 }
 
@@ -706,19 +717,19 @@ fn invalid_endpoint_rejects_whole_monitor() {
 fn defaults_come_from_scrape_block() {
     let block = "scrape {\n default_scrape_interval = \"1h\"\n default_scrape_timeout = \"42s\"\n \
                  default_sample_limit = 7\n scrape_native_histograms = true\n}";
-    let (found, _) = jobs::<PodMonitor>(block, json!({ "podMetricsEndpoints": [{}] }));
+    let (found, _) = build_jobs::<PodMonitor>(block, json!({ "podMetricsEndpoints": [{}] }));
     let scrape = &found[0].scrape;
     let times = (scrape.scrape_interval, scrape.scrape_timeout);
     assert_eq!(times, (Duration::from_secs(3600), Duration::from_secs(42)));
     assert!(scrape.scrape_native_histograms && scrape.sample_limit == 7);
     let spec = json!({ "scrapeProtocols": ["PrometheusText0.0.4"], "podMetricsEndpoints": [{}] });
-    let (found, problems) = jobs::<PodMonitor>(block, spec);
+    let (found, problems) = build_jobs::<PodMonitor>(block, spec);
     assert!(!found[0].scrape.scrape_native_histograms, "{problems:?}");
 }
 
 #[test]
 fn selector_prefilters_by_object_labels() {
-    let (found, _) = jobs::<PodMonitor>(
+    let (found, _) = build_jobs::<PodMonitor>(
         "",
         json!({
             "podMetricsEndpoints": [{}],
@@ -734,6 +745,7 @@ fn selector_prefilters_by_object_labels() {
     let JobTargets::Objects(ObjectSelector { selection, .. }) = &found[0].source else {
         panic!("{found:?}");
     };
+
     for (labels, expected) in [
         (vec![("app", "web")], true),
         (vec![("app", "web"), ("tier", "prod")], true),
@@ -762,12 +774,13 @@ fn target_gets_job_labels() {
             ],
         } },
     });
-    let job = job::<Probe>(spec);
+    let job = build_job::<Probe>(spec);
     let JobTargets::Static(targets) = &job.source else {
         panic!("{job:?}");
     };
-    let (mut set, mut scratch) = (LabelSet::new(), RelabelScratch::default());
-    let target = resolve(&job, &targets[0], (&mut set, &mut scratch));
+    let mut set = LabelSet::new();
+    let mut scratch = RelabelScratch::default();
+    let target = resolve_target(&job, &targets[0], (&mut set, &mut scratch));
     let target = target.unwrap().unwrap();
     let url = "http://blackbox:9115/probe?module=tcp&target=db%3A5432";
     assert_eq!(target.url.to_string(), url);

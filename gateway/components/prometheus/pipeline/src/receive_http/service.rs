@@ -48,7 +48,7 @@ const WRITTEN: [HeaderName; 3] = [
 pub(super) struct RemoteWriteService {
     versions: Vec<Version>,
     keeps_metadata: bool,
-    entrance: PushIngest,
+    push_ingest: PushIngest,
     forwarded: Counter,
 }
 
@@ -68,13 +68,13 @@ impl HttpRequestHandler for RemoteWriteService {
         if head.method != Method::POST {
             return response::only_post();
         }
-        let version = match version(&head.headers, &self.versions) {
+        let version = match negotiate_version(&head.headers, &self.versions) {
             Ok(version) => version,
             Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
         match self.ingest(version, head, body).await {
             Ok(outcome) => outcome.respond(),
-            Err(refusal) => refuse(&refusal),
+            Err(refusal) => refusal_response(&refusal),
         }
     }
 }
@@ -82,7 +82,7 @@ impl HttpRequestHandler for RemoteWriteService {
 impl RemoteWriteService {
     pub(super) fn new(
         arguments: &Arguments,
-        entrance: PushIngest,
+        push_ingest: PushIngest,
         router: Option<ShardRouter>,
         ctx: &ComponentContext,
     ) -> Self {
@@ -90,7 +90,7 @@ impl RemoteWriteService {
         Self {
             versions: messages.iter().map(|message| message.version()).collect(),
             keeps_metadata: arguments.append_metadata,
-            entrance: entrance.routed_by(router),
+            push_ingest: push_ingest.routed_by(router),
             forwarded: component_metrics::forwarded(ctx),
         }
     }
@@ -101,32 +101,36 @@ impl RemoteWriteService {
         head: &Parts,
         body: Incoming,
     ) -> Result<WriteOutcome, Refusal> {
-        let sender = self.entrance.identify(head).await?;
+        let sender = self.push_ingest.identify(head).await?;
         let tenant = sender.tenant.clone();
-        let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
-        let (body, mut share) = read.map_err(refused)?;
-        let (accepted, series) = self.series(version, body, &mut share).map_err(refused)?;
+        let refused = |refusal| self.push_ingest.refused(&tenant, refusal);
+        let read = self.push_ingest.read(&tenant, body, BODY_BYTES_MAX).await;
+        let (body, mut reservation) = read.map_err(refused)?;
+        let (accepted, series) = self
+            .series(version, body, &mut reservation)
+            .map_err(refused)?;
+
         let mut outcome = WriteOutcome {
             written: series.written(),
             rejected: accepted.rejected,
             reason: accepted.reason,
         };
-        self.entrance
+        self.push_ingest
             .rejected(&tenant, "rejected", outcome.rejected);
         if outcome.written == Written::default() {
             return Ok(outcome);
         }
+
         let bytes = (series.body().len() + series.frame().bytes.len()) as u64;
         let batch = Batch {
             context: BatchContext {
                 tenant,
-                reservation: share.settle(bytes),
+                reservation: reservation.settle(bytes),
                 ..BatchContext::default()
             },
             payload: Payload::Prometheus(series),
         };
-        let accepted = self.entrance.submit(&sender, batch).await?;
+        let accepted = self.push_ingest.submit(&sender, batch).await?;
         self.forwarded.inc_by(outcome.written.items());
         if accepted.rejected > 0 {
             outcome.rejected += accepted.rejected;
@@ -141,18 +145,21 @@ impl RemoteWriteService {
         &self,
         version: Version,
         body: Bytes,
-        share: &mut RequestReservation,
+        reservation: &mut RequestReservation,
     ) -> Result<(Accepted, PrometheusPayload), Refusal> {
         let inflated = Codec::Snappy
-            .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes))
-            .map_err(|error| share.undo(&error))?;
+            .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| {
+                reservation.try_grow(bytes)
+            })
+            .map_err(|error| reservation.undo(&error))?;
         let plain = inflated.bytes;
         if version == Version::V2 {
             // The series are copied when their buffer grows, and when metadata is removed.
-            share.reserve(2 * resolved_size(&plain))?;
+            reservation.reserve(2 * resolved_size(&plain))?;
         }
         let mut accepted = accept(version, &plain, &Budget::default())
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+
         let latest = clock::milliseconds() + AHEAD_MILLISECONDS;
         if let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest) {
             let ahead = accepted
@@ -168,6 +175,7 @@ impl RemoteWriteService {
             });
             (accepted.written, accepted.body) = (left.written, Some(left.body));
         }
+
         let mut written = accepted.written;
         let series = match accepted.body.take() {
             None => PrometheusPayload::new(plain, written).packed(Codec::Snappy, body),
@@ -185,11 +193,11 @@ impl RemoteWriteService {
 impl WriteOutcome {
     /// Responds with 204, or with 400 if anything was rejected.
     fn respond(self) -> HttpResponse {
-        let mut answer = match (self.rejected, self.reason) {
+        let mut response = match (self.rejected, self.reason) {
             (0, None) => {
-                let mut answer = Response::new(Full::default());
-                *answer.status_mut() = StatusCode::NO_CONTENT;
-                answer
+                let mut response = Response::new(Full::default());
+                *response.status_mut() = StatusCode::NO_CONTENT;
+                response
             }
             // Only exemplars or empty series were rejected.
             (0, Some(reason)) => text_response(StatusCode::BAD_REQUEST, reason),
@@ -206,9 +214,9 @@ impl WriteOutcome {
             ..
         } = self.written;
         for (name, count) in WRITTEN.into_iter().zip([samples, histograms, exemplars]) {
-            answer.headers_mut().insert(name, count.into());
+            response.headers_mut().insert(name, count.into());
         }
-        answer
+        response
     }
 }
 
@@ -217,7 +225,7 @@ impl WriteOutcome {
 /// # Errors
 ///
 /// If the encoding or message type is unsupported.
-fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String> {
+fn negotiate_version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String> {
     let text = |name: HeaderName| match headers.get(&name) {
         None => Ok(""),
         Some(value) => value.to_str().map_err(|_| format!("{name} is not ASCII")),
@@ -228,6 +236,7 @@ fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String>
             "unsupported content-encoding {encoding:?}: expected snappy"
         ));
     }
+
     let content_type = text(CONTENT_TYPE)?;
     let mut parts = content_type.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default();
@@ -237,6 +246,7 @@ fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String>
             "unsupported content-type {content_type:?}: expected application/x-protobuf"
         ));
     }
+
     let proto = parts
         .filter_map(|part| part.split_once('='))
         .find(|(name, _)| name.trim().eq_ignore_ascii_case("proto"))
@@ -252,12 +262,12 @@ fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String>
 }
 
 /// Converts a refusal to a response. Prometheus drops data on any 4xx status, including 429.
-fn refuse(refusal: &Refusal) -> HttpResponse {
-    let mut answer = response::refuse(refusal);
-    if answer.status() == StatusCode::TOO_MANY_REQUESTS {
-        *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+fn refusal_response(refusal: &Refusal) -> HttpResponse {
+    let mut response = response::refuse(refusal);
+    if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
-    answer
+    response
 }
 
 fn text_response(status: StatusCode, text: impl Into<String>) -> HttpResponse {
@@ -314,10 +324,11 @@ mod tests {
                     headers.insert(name, value.parse().unwrap());
                 }
             }
-            let found = version(&headers, &BOTH).map_err(drop);
+
+            let found = negotiate_version(&headers, &BOTH).map_err(drop);
             assert_eq!(found, expected, "{content_type} {encoding}");
             if expected == v2 {
-                assert!(version(&headers, &[Version::V1]).is_err());
+                assert!(negotiate_version(&headers, &[Version::V1]).is_err());
             }
         }
     }
@@ -333,14 +344,14 @@ mod tests {
             (RefusalKind::Unauthenticated, 401, None),
             (RefusalKind::Denied, 403, None),
         ] {
-            let answer = refuse(&Refusal {
+            let response = refusal_response(&Refusal {
                 kind,
                 reason: "test",
                 message: "why".into(),
             });
-            let after = answer.headers().get(RETRY_AFTER);
+            let after = response.headers().get(RETRY_AFTER);
             let after = after.map(|value| value.to_str().unwrap());
-            assert_eq!((answer.status().as_u16(), after), (status, delay));
+            assert_eq!((response.status().as_u16(), after), (status, delay));
         }
     }
 }

@@ -97,8 +97,9 @@ mod tests {
 
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> Vec<u8> {
-        let (mut set, mut encoded) = (LabelSet::new(), Vec::new());
+    fn encode_labels(pairs: &[(&str, &str)]) -> Vec<u8> {
+        let mut set = LabelSet::new();
+        let mut encoded = Vec::new();
         for (name, value) in pairs {
             set.push(name, value);
         }
@@ -108,7 +109,9 @@ mod tests {
 
     #[test]
     fn series_of_a_histogram_share_a_stable_key() {
-        let key = |pairs: &[(&str, &str)]| series_key(Labels::new(&labels(pairs)), &mut Vec::new());
+        let key = |pairs: &[(&str, &str)]| {
+            series_key(Labels::new(&encode_labels(pairs)), &mut Vec::new())
+        };
         let expected = RingKey::of(b"__name__\xfflatency\xffpod\xffa\xff");
         for (name, extra) in [
             ("latency_bucket", Some(("le", "1"))),
@@ -127,7 +130,7 @@ mod tests {
         let mut writer = SeriesWriter::new();
         for timestamp in [1000, 2000] {
             for pod in 0..30 {
-                let labels = labels(&[("__name__", "load"), ("pod", &pod.to_string())]);
+                let labels = encode_labels(&[("__name__", "load"), ("pod", &pod.to_string())]);
                 writer.sample(&labels, 1.0, timestamp, Some(500));
             }
         }
@@ -138,10 +141,12 @@ mod tests {
                 ..Metadata::default()
             });
         }
+
         let (body, written) = writer.take();
         let request = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
         let shards = SeriesShards.split(&request, &ring, &Workload::default());
+
         let mut total = Written::default();
         let mut samples: BTreeMap<(String, usize), Vec<i64>> = BTreeMap::new();
         for (owner, shard) in shards.unwrap() {
@@ -158,6 +163,7 @@ mod tests {
                     .extend(series.samples().map(|it| it.timestamp));
             }
         }
+
         assert_eq!(
             total,
             Written {

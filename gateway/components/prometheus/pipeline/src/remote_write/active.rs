@@ -42,10 +42,11 @@ impl ActiveSeries {
     pub(super) fn count(&self) -> u64 {
         let registers = self.windows[0].0.iter().zip(&self.windows[1].0);
         let highest = registers.map(|(now, before)| {
-            let (now, before) = (now.load(Ordering::Relaxed), before.load(Ordering::Relaxed));
+            let now = now.load(Ordering::Relaxed);
+            let before = before.load(Ordering::Relaxed);
             now.max(before)
         });
-        let count = estimate(highest);
+        let count = estimate_cardinality(highest);
         self.turn();
         count
     }
@@ -77,9 +78,10 @@ impl CardinalitySketch {
 
 /// The estimator of Flajolet, Fusy, Gandouet and Meunier (2007), with linear counting for small
 /// counts.
-fn estimate(registers: impl Iterator<Item = u8>) -> u64 {
+fn estimate_cardinality(registers: impl Iterator<Item = u8>) -> u64 {
     let count = REGISTERS as f64;
-    let (mut sum, mut empty) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut empty = 0.0;
     for rank in registers {
         sum += (-f64::from(rank)).exp2();
         empty += f64::from(u8::from(rank == 0));

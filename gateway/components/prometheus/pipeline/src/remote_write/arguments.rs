@@ -225,14 +225,14 @@ impl Arguments {
 
     /// The queue key of each endpoint.
     pub(super) fn keys(&self) -> Vec<String> {
-        let endpoints = self.endpoints.iter().map(EndpointBlock::place);
+        let endpoints = self.endpoints.iter().map(EndpointBlock::queue_identity);
         push_endpoint::keys(&endpoints.collect::<Vec<_>>())
     }
 }
 
 impl EndpointBlock {
     /// Its name or URL, and the settings that tell it from others with the same URL.
-    fn place(&self) -> (String, String) {
+    fn queue_identity(&self) -> (String, String) {
         if !self.name.is_empty() {
             return (self.name.clone(), String::new());
         }
@@ -311,14 +311,14 @@ impl EndpointBlock {
         let why = "which has no effect: the remote write protocol sets it";
         let names = names.map(|name| ("headers", format!("has {name:?}, {why}")));
         // An unset environment variable must not stop the other components.
-        let place = self.uri().err();
-        let place = place.map(|why| {
+        let url_warning = self.uri().err();
+        let url_warning = url_warning.map(|why| {
             (
                 "url",
                 format!("{why}; samples stay queued until it is fixed"),
             )
         });
-        names.chain(place).collect()
+        names.chain(url_warning).collect()
     }
 
     /// Parses the URL.
@@ -333,14 +333,14 @@ impl EndpointBlock {
     pub(super) fn header_map(&self) -> Result<HeaderMap, ArgumentError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong = |why: &str| ArgumentError::new("headers", format!("has {name:?}, {why}"));
+            let invalid = |why: &str| ArgumentError::new("headers", format!("has {name:?}, {why}"));
             let header = HeaderName::from_bytes(name.as_bytes())
-                .map_err(|_| wrong("which is not a valid HTTP header name"))?;
+                .map_err(|_| invalid("which is not a valid HTTP header name"))?;
             if RESERVED.contains(&header) {
                 continue;
             }
             let mut value = HeaderValue::from_str(value.expose())
-                .map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
+                .map_err(|_| invalid("whose value is not a valid HTTP header value"))?;
             value.set_sensitive(true);
             headers.insert(header, value);
         }
@@ -457,7 +457,7 @@ mod tests {
 
     use super::*;
 
-    fn endpoint(text: &str) -> Result<EndpointBlock, String> {
+    fn decode_endpoint(text: &str) -> Result<EndpointBlock, String> {
         decode(&format!("url = \"http://mimir/push\"\n{text}"))
     }
 
@@ -465,7 +465,7 @@ mod tests {
     fn accepts_any_name_and_header() {
         let text =
             "name = \"prod/mimir#1\"\nheaders = {\"User-Agent\" = \"x\", \"X-Scope-OrgID\" = 12}";
-        let headers = endpoint(text).unwrap().header_map().unwrap();
+        let headers = decode_endpoint(text).unwrap().header_map().unwrap();
         assert_eq!(headers["x-scope-orgid"], "12");
         assert_eq!(headers[header::USER_AGENT], "x");
         let text = "url = \"http://mimir/push\"\nheaders = {\"Content-Type\" = \"x\"}";
@@ -485,7 +485,11 @@ mod tests {
             &azuread("oauth {\nclient_id = \"a\"\nclient_secret = \"b\"\ntenant_id = \"c\"\n}"),
             &azuread("workload_identity {\nclient_id = \"a\"\ntenant_id = \"c\"\n}"),
         ] {
-            assert!(endpoint(good).is_ok(), "{good}: {:?}", endpoint(good));
+            assert!(
+                decode_endpoint(good).is_ok(),
+                "{good}: {:?}",
+                decode_endpoint(good)
+            );
         }
         for (bad, words) in [
             (format!("{machine}\ngoogle_iam {{ }}"), "azuread and other"),
@@ -496,7 +500,7 @@ mod tests {
             (azuread(""), "must be set"),
             (azuread("sdk { }\nmanaged_identity { }"), "exactly one"),
         ] {
-            let error = endpoint(&bad).unwrap_err();
+            let error = decode_endpoint(&bad).unwrap_err();
             assert!(error.contains(words), "{bad}: {error}");
         }
     }

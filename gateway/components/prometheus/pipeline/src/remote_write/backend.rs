@@ -31,10 +31,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     arguments::EndpointBlock,
-    backlog_rules::{BacklogRules, RELABELLED, relabel},
+    backlog_rules::{BacklogRules, RELABELLED, relabel_request},
     identity::CloudIdentity,
-    metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise},
-    outgoing::earliest,
+    metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise_timestamp},
+    outgoing::earliest_timestamp,
 };
 
 /// How much of a response body is read.
@@ -65,7 +65,7 @@ pub(super) struct RemoteWriteBackend {
     age_max: Option<Duration>,
     identity: Option<CloudIdentity>,
     rules: BacklogRules,
-    meters: EndpointMetrics,
+    metrics: EndpointMetrics,
 }
 
 /// An encoded request.
@@ -93,7 +93,7 @@ impl RemoteWriteBackend {
     pub(super) fn new(
         endpoint: &EndpointBlock,
         rules: BacklogRules,
-        meters: EndpointMetrics,
+        metrics: EndpointMetrics,
     ) -> Result<Self, ComponentError> {
         let mut client = endpoint.client();
         // Alloy's default for this component, because HTTP/2 would put all requests on one
@@ -107,6 +107,7 @@ impl RemoteWriteBackend {
                 .any(|name| name.eq_ignore_ascii_case(TENANT_HEADER.as_str()));
         let age = endpoint.queue_config.sample_age_limit;
         let url = endpoint.uri();
+
         Ok(Self {
             client: HttpClient::new(&client)?,
             uplink: endpoint.link.uplink(),
@@ -119,24 +120,24 @@ impl RemoteWriteBackend {
             fallback: Mutex::default(),
             retries_429: endpoint.queue_config.retry_on_http_429,
             age_max: Some(age).filter(|age| !age.is_zero()),
-            identity: CloudIdentity::of(endpoint)?,
+            identity: CloudIdentity::from_endpoint(endpoint)?,
             rules,
-            meters,
+            metrics,
         })
     }
 
     async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let mut version = self.current_version();
         loop {
-            let made = match self.make(version, &request).await {
-                Ok(made) => made,
+            let encoded = match self.encode(version, &request).await {
+                Ok(encoded) => encoded,
                 Err(message) => return DeliveryVerdict::refused("unreadable", message),
             };
-            let verdict = match (self.exchange(&made, &request).await, version) {
+            let verdict = match (self.exchange(&encoded, &request).await, version) {
                 (ResponseClass::Known(verdict), _) => verdict,
                 (ResponseClass::ExemplarRejected { message }, _) => {
                     tracing::debug!(url = %self.url, "the endpoint rejected an exemplar or metadata: {message}");
-                    self.confirm_samples(&made, &request).await
+                    self.confirm_samples(&encoded, &request).await
                 }
                 (ResponseClass::UnknownMessage { message }, Version::V1) => {
                     DeliveryVerdict::Pause { message }
@@ -152,8 +153,9 @@ impl RemoteWriteBackend {
                     continue;
                 }
             };
-            self.count(&made, &verdict);
-            return self.with_dropped(verdict, &made);
+
+            self.count(&encoded, &verdict);
+            return self.with_dropped(verdict, &encoded);
         }
     }
 
@@ -179,6 +181,7 @@ impl RemoteWriteBackend {
         let Ok(Ok((body, written))) = offload(sent.body.len(), encode).await else {
             return DeliveryVerdict::unanswered("failed to encode the request without exemplars");
         };
+
         let newest = EncodedRequest {
             body,
             untranslated: None,
@@ -215,48 +218,57 @@ impl RemoteWriteBackend {
     }
 
     /// Encodes a request.
-    async fn make(
+    async fn encode(
         &self,
         version: Version,
         request: &ExportRequest,
     ) -> Result<EncodedRequest, String> {
-        let (frame, rules) = (request.frame.clone(), self.rules.missing(&request.metadata));
-        let since = self.age_max.map(earliest);
+        let frame = request.frame.clone();
+        let rules = self.rules.missing(&request.metadata);
+        let since = self.age_max.map(earliest_timestamp);
         if version == Version::V1
             && rules.is_none()
             && let Some(index) = SeriesIndex::cached(&frame)
-            && let Some(made) = unchanged(&frame, &index, since)
+            && let Some(encoded) = reuse_body(&frame, &index, since)
         {
-            return Ok(made);
+            return Ok(encoded);
         }
         let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
-        let made = offload(bytes, move || make(version, &frame, since, rules.as_ref())).await;
-        let made = made.map_err(|error| error.to_string())?;
-        made.map_err(|error| error.to_string())
+        let encoded = offload(bytes, move || {
+            encode_request(version, &frame, since, rules.as_ref())
+        })
+        .await;
+        let encoded = encoded.map_err(|error| error.to_string())?;
+        encoded.map_err(|error| error.to_string())
     }
 
     /// Sends a request and classifies the response.
-    async fn exchange(&self, made: &EncodedRequest, request: &ExportRequest) -> ResponseClass {
-        if made.written == Written::default() {
+    async fn exchange(&self, encoded: &EncodedRequest, request: &ExportRequest) -> ResponseClass {
+        if encoded.written == Written::default() {
             return ResponseClass::Known(DeliveryVerdict::Delivered);
         }
+
         // Signatures and tokens could expire during this wait, so they come after it.
-        let permit = self.uplink.acquire(request, made.body.len()).await;
-        let private = match self.private_headers(&request.tenant, &made.body).await {
+        let permit = self.uplink.acquire(request, encoded.body.len()).await;
+        let private = match self.private_headers(&request.tenant, &encoded.body).await {
             Ok(headers) => headers,
             Err(error) => {
                 let message = error.to_string();
                 return ResponseClass::Known(DeliveryVerdict::Pause { message });
             }
         };
-        self.meters.shards.inc();
+
+        self.metrics.shards.inc();
         let started = Instant::now();
-        let posted = self.post(made, &private, request.attempt);
-        let answered = timeout(self.limit, posted).await;
-        self.meters.seconds.observe(started.elapsed().as_secs_f64());
-        self.meters.shards.dec();
-        let class = match answered {
-            Ok(Ok(answer)) => answer.classify(),
+        let posted = self.post(encoded, &private, request.attempt);
+        let result = timeout(self.limit, posted).await;
+        self.metrics
+            .seconds
+            .observe(started.elapsed().as_secs_f64());
+        self.metrics.shards.dec();
+
+        let class = match result {
+            Ok(Ok(response)) => response.classify(),
             Ok(Err(error)) => ResponseClass::Known(no_response(&self.client, error).await),
             Err(_) => ResponseClass::Known(DeliveryVerdict::unanswered(format!(
                 "{} did not respond within {:?}",
@@ -271,18 +283,19 @@ impl RemoteWriteBackend {
 
     async fn post(
         &self,
-        made: &EncodedRequest,
+        encoded: &EncodedRequest,
         private: &HeaderMap,
         attempt: u32,
     ) -> Result<WriteResponse, RequestError> {
-        let (content_type, version) = match made.version {
+        let (content_type, version) = match encoded.version {
             Version::V1 => ("application/x-protobuf", "0.1.0"),
             Version::V2 => (
                 "application/x-protobuf;proto=io.prometheus.write.v2.Request",
                 "2.0.0",
             ),
         };
-        let mut request = HttpRequest::new(made.body.clone());
+
+        let mut request = HttpRequest::new(encoded.body.clone());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.url.clone();
         let headers = request.headers_mut();
@@ -290,14 +303,15 @@ impl RemoteWriteBackend {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
         headers.insert(VERSION, HeaderValue::from_static(version));
         retry_attempt(attempt, headers);
+
         let response = self.client.send(request, private).await?;
         let (head, body) = response.into_parts();
         Ok(WriteResponse {
-            sent: made.version,
-            items: made.written.items(),
+            sent: encoded.version,
+            items: encoded.written.items(),
             status: head.status,
             headers: head.headers,
-            body: read(body).await,
+            body: read_body(body).await,
             retries_429: self.retries_429,
         })
     }
@@ -321,42 +335,43 @@ impl RemoteWriteBackend {
         Ok(headers)
     }
 
-    fn count(&self, made: &EncodedRequest, verdict: &DeliveryVerdict) {
+    fn count(&self, encoded: &EncodedRequest, verdict: &DeliveryVerdict) {
         match verdict {
             DeliveryVerdict::Delivered
             | DeliveryVerdict::Partial { .. }
             | DeliveryVerdict::Dropped {
                 reason: DEDUPLICATED,
                 ..
-            } if made.written != Written::default() => {
-                self.meters.sent.add(made.written);
-                self.meters.bytes.inc_by(made.body.len() as u64);
-                raise(&self.meters.highest_sent, made.latest);
+            } if encoded.written != Written::default() => {
+                self.metrics.sent.add(encoded.written);
+                self.metrics.bytes.inc_by(encoded.body.len() as u64);
+                raise_timestamp(&self.metrics.highest_sent, encoded.latest);
             }
             DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. } => {
-                self.meters.retried.add(made.written);
+                self.metrics.retried.add(encoded.written);
             }
             _ => {}
         }
     }
 
     /// Adds the samples that were dropped during encoding to a verdict.
-    fn with_dropped(&self, verdict: DeliveryVerdict, made: &EncodedRequest) -> DeliveryVerdict {
-        let left_out = made.too_old + made.custom_buckets + made.relabelled;
-        let reason = match (left_out, made.too_old) {
+    fn with_dropped(&self, verdict: DeliveryVerdict, encoded: &EncodedRequest) -> DeliveryVerdict {
+        let omitted = encoded.too_old + encoded.custom_buckets + encoded.relabelled;
+        let reason = match (omitted, encoded.too_old) {
             (0, _) => return verdict,
-            _ if made.relabelled > 0 => RELABELLED,
+            _ if encoded.relabelled > 0 => RELABELLED,
             (_, 0) => CUSTOM_BUCKETS,
             _ => "too_old",
         };
+
         let counted = match verdict {
             DeliveryVerdict::Delivered => DeliveryVerdict::Dropped {
-                items: left_out,
+                items: omitted,
                 reason,
                 message: String::new(),
             },
             DeliveryVerdict::Partial { rejected, message } => DeliveryVerdict::Partial {
-                rejected: rejected.saturating_add(left_out),
+                rejected: rejected.saturating_add(omitted),
                 message,
             },
             DeliveryVerdict::Dropped {
@@ -364,7 +379,7 @@ impl RemoteWriteBackend {
                 reason,
                 message,
             } => DeliveryVerdict::Dropped {
-                items: items + left_out,
+                items: items + omitted,
                 reason,
                 message,
             },
@@ -376,8 +391,9 @@ impl RemoteWriteBackend {
             }
             other => return other,
         };
-        self.meters.too_old.inc_by(made.too_old);
-        self.meters.custom_buckets.inc_by(made.custom_buckets);
+
+        self.metrics.too_old.inc_by(encoded.too_old);
+        self.metrics.custom_buckets.inc_by(encoded.custom_buckets);
         counted
     }
 }
@@ -401,7 +417,11 @@ impl Destination for RemoteWriteBackend {
 }
 
 /// Returns a queued body as a 1.0 request, if its index shows that nothing must be removed.
-fn unchanged(frame: &OtlpFrame, index: &SeriesIndex, since: Option<i64>) -> Option<EncodedRequest> {
+fn reuse_body(
+    frame: &OtlpFrame,
+    index: &SeriesIndex,
+    since: Option<i64>,
+) -> Option<EncodedRequest> {
     let is_ready =
         index.written.starts == 0 && !index.has_custom_buckets && index.earliest >= since;
     is_ready.then(|| EncodedRequest {
@@ -417,24 +437,27 @@ fn unchanged(frame: &OtlpFrame, index: &SeriesIndex, since: Option<i64>) -> Opti
 }
 
 /// Encodes a queued body. It is reused unchanged if possible.
-fn make(
+fn encode_request(
     version: Version,
     frame: &OtlpFrame,
     since: Option<i64>,
     rules: Option<&RelabelRules>,
 ) -> Result<EncodedRequest, CodecError> {
     let mut plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
-    let mut is_as_kept = frame.codec == Codec::Snappy && version == Version::V1;
+    let mut is_unchanged = frame.codec == Codec::Snappy && version == Version::V1;
     let mut relabelled = 0;
     if let Some(rules) = rules {
-        (plain, relabelled) = relabel(&plain, rules);
-        is_as_kept = false;
+        (plain, relabelled) = relabel_request(&plain, rules);
+        is_unchanged = false;
     }
+
     let mut written = Written {
         metadata: metadata(&plain).count() as u64,
         ..Written::default()
     };
-    let (mut latest, mut too_old, mut custom_buckets) = (None, 0, 0);
+    let mut latest = None;
+    let mut too_old = 0;
+    let mut custom_buckets = 0;
     for series in series(&plain) {
         let (own, time) = series.survey();
         written += own;
@@ -446,6 +469,7 @@ fn make(
             custom_buckets += custom.count() as u64;
         }
     }
+
     let has_starts = version == Version::V1 && written.starts > 0;
     if too_old + custom_buckets > 0 || has_starts {
         let before = written.items();
@@ -455,13 +479,14 @@ fn make(
             earliest: since.unwrap_or(i64::MIN),
             ..Parts::ALL
         };
-        (plain, written) = only(&plain, parts);
+        (plain, written) = select_parts(&plain, parts);
         // Some histograms with custom buckets may already be counted as too old.
         custom_buckets = before - written.items() - too_old;
-        is_as_kept = false;
+        is_unchanged = false;
     }
+
     let body = match version {
-        Version::V1 if is_as_kept => frame.bytes.clone(),
+        Version::V1 if is_unchanged => frame.bytes.clone(),
         Version::V1 => Codec::Snappy.compress(&plain),
         Version::V2 => Codec::Snappy.compress(&Translator::new().translate(&plain)),
     };
@@ -478,7 +503,7 @@ fn make(
 }
 
 /// Copies only these parts of a request.
-fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
+fn select_parts(plain: &[u8], parts: Parts) -> (Bytes, Written) {
     let mut writer = SeriesWriter::new();
     for series in series(plain) {
         writer.copy(series.labels().encoded(), series, parts);
@@ -491,7 +516,7 @@ fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
 }
 
 /// Reads a response body up to the limit. A truncated body is still useful.
-async fn read(mut body: PooledBody) -> Bytes {
+async fn read_body(mut body: PooledBody) -> Bytes {
     let mut bytes = BytesMut::new();
     while bytes.len() < ANSWER_BYTES_MAX
         && let Some(Ok(frame)) = body.frame().await
@@ -524,12 +549,16 @@ mod tests {
             bytes: Codec::Snappy.compress(&plain),
             plain_length: plain.len() as u64,
         };
-        assert!(unchanged(&frame, &SeriesIndex::new(&plain), None).is_none());
+        assert!(reuse_body(&frame, &SeriesIndex::new(&plain), None).is_none());
         for (version, histograms, left_out) in [(Version::V1, 1, 1), (Version::V2, 2, 0)] {
-            let made = make(version, &frame, None, None).unwrap();
-            let found = (made.written.histograms, made.custom_buckets, made.too_old);
+            let encoded = encode_request(version, &frame, None, None).unwrap();
+            let found = (
+                encoded.written.histograms,
+                encoded.custom_buckets,
+                encoded.too_old,
+            );
             assert_eq!(found, (histograms, left_out, 0));
-            assert_eq!(made.written.samples, 1);
+            assert_eq!(encoded.written.samples, 1);
         }
     }
 }

@@ -33,7 +33,7 @@ impl BacklogRules {
     pub(super) fn new(blocks: &[RuleBlock]) -> Result<Self, ComponentError> {
         let compile = |block: &RuleBlock| {
             let rule = block.compile().context("rule")?;
-            Ok((hash(block), rule))
+            Ok((hash_rule(block), rule))
         };
         let rules: Vec<(String, RelabelRule)> = blocks
             .iter()
@@ -61,10 +61,12 @@ impl BacklogRules {
 }
 
 /// Relabels a write request. Returns it with the number of samples that the rules dropped.
-pub(super) fn relabel(plain: &[u8], rules: &RelabelRules) -> (Bytes, u64) {
-    let (mut set, mut scratch, mut labels) =
-        (LabelSet::new(), RelabelScratch::default(), Vec::new());
-    let (mut writer, mut dropped) = (SeriesWriter::new(), 0);
+pub(super) fn relabel_request(plain: &[u8], rules: &RelabelRules) -> (Bytes, u64) {
+    let mut set = LabelSet::new();
+    let mut scratch = RelabelScratch::default();
+    let mut labels = Vec::new();
+    let mut writer = SeriesWriter::new();
+    let mut dropped = 0;
     for series in series(plain) {
         set.clear();
         labels.clear();
@@ -87,7 +89,7 @@ pub(super) fn relabel(plain: &[u8], rules: &RelabelRules) -> (Bytes, u64) {
 }
 
 /// The hash is stored in the WAL, so its input must not change.
-fn hash(rule: &RuleBlock) -> String {
+fn hash_rule(rule: &RuleBlock) -> String {
     let fields = [
         &format!("{:?}", rule.action),
         &rule.modulus.to_string(),
@@ -107,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    fn keep(regex: &str) -> RuleBlock {
+    fn keep_rule(regex: &str) -> RuleBlock {
         RuleBlock {
             action: RelabelAction::Keep,
             modulus: 0,
@@ -123,19 +125,24 @@ mod tests {
     fn backlog_passes_exactly_the_rules_that_it_has_not_passed() {
         let mut writer = SeriesWriter::new();
         for name in ["public_up", "internal_revenue"] {
-            let (mut set, mut labels) = (LabelSet::new(), Vec::new());
+            let mut set = LabelSet::new();
+            let mut labels = Vec::new();
             set.push("__name__", name);
             set.encode(&mut labels).unwrap();
             writer.sample(&labels, 1.0, 5, None);
         }
         let body = writer.take().0;
-        let old = BacklogRules::new(&[keep("matches nothing now")]).unwrap();
-        let new = BacklogRules::new(&[keep("matches nothing now"), keep("public_.*")]).unwrap();
+        let old = BacklogRules::new(&[keep_rule("matches nothing now")]).unwrap();
+        let new =
+            BacklogRules::new(&[keep_rule("matches nothing now"), keep_rule("public_.*")]).unwrap();
         assert!(new.missing(&new.applied()).is_none());
         assert!(new.missing(&RequestMetadata::default()).is_none());
-        let (body, dropped) = relabel(&body, &new.missing(&old.applied()).unwrap());
+        let (body, dropped) = relabel_request(&body, &new.missing(&old.applied()).unwrap());
         assert_eq!((series(&body).count(), dropped), (1, 1));
         let none = BacklogRules::new(&[]).unwrap();
-        assert_eq!(relabel(&body, &new.missing(&none.applied()).unwrap()).1, 1);
+        assert_eq!(
+            relabel_request(&body, &new.missing(&none.applied()).unwrap()).1,
+            1
+        );
     }
 }

@@ -152,7 +152,7 @@ impl AzureAd {
         azure::AzureIdentity::Environment { tenant }
     }
 
-    fn bank(&self) -> Result<azure::AzureTokenSource, ComponentError> {
+    fn token_source(&self) -> Result<azure::AzureTokenSource, ComponentError> {
         // Azure Monitor's resource name ends in a slash.
         let (authority, monitor) = match self.cloud {
             AzureCloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
@@ -193,25 +193,27 @@ impl CloudIdentity {
     ///
     /// # Errors
     /// Fails if they are incomplete.
-    pub(super) fn of(endpoint: &EndpointBlock) -> Result<Option<Self>, ComponentError> {
+    pub(super) fn from_endpoint(endpoint: &EndpointBlock) -> Result<Option<Self>, ComponentError> {
         if let Some(sigv4) = &endpoint.sigv4 {
             return Ok(Some(Self::Aws(Sigv4Signer::new(sigv4)?)));
         }
         if let Some(azuread) = &endpoint.azuread {
-            let bank = azuread.bank().map_err(|why| format!("azuread: {why}"))?;
-            return Ok(Some(Self::Azure(bank, CachedHeaders::default())));
+            let token_source = azuread
+                .token_source()
+                .map_err(|why| format!("azuread: {why}"))?;
+            return Ok(Some(Self::Azure(token_source, CachedHeaders::default())));
         }
         let Some(GoogleIam { credentials_file }) = &endpoint.google_iam else {
             return Ok(None);
         };
-        let bank = google::TokenSource::new(|name| match name {
+        let token_source = google::TokenSource::new(|name| match name {
             "GOOGLE_APPLICATION_CREDENTIALS" if !credentials_file.is_empty() => {
                 Some(credentials_file.clone())
             }
             name => std::env::var(name).ok(),
         });
-        let bank = bank.map_err(|why| format!("google_iam: {why}"))?;
-        Ok(Some(Self::Google(bank, CachedHeaders::default())))
+        let token_source = token_source.map_err(|why| format!("google_iam: {why}"))?;
+        Ok(Some(Self::Google(token_source, CachedHeaders::default())))
     }
 
     /// The authentication headers for a request that is sent now.
@@ -225,20 +227,20 @@ impl CloudIdentity {
         body: &[u8],
     ) -> Result<HeaderMap, ComponentError> {
         let now = SystemTime::now();
-        let kept = match self {
+        let cached = match self {
             Self::Aws(signer) => return Ok(signer.sign(url, configured, body, now).await?),
-            Self::Azure(_, kept) | Self::Google(_, kept) => kept,
+            Self::Azure(_, cached) | Self::Google(_, cached) => cached,
         };
-        let mut kept = kept.lock().await;
-        if let Some((headers, renewal, _)) = &*kept
+        let mut cached = cached.lock().await;
+        if let Some((headers, renewal, _)) = &*cached
             && now < *renewal
         {
             return Ok(headers.clone());
         }
-        match (self.fetch_token().await, &*kept) {
+        match (self.fetch_token().await, &*cached) {
             (Ok((headers, until)), _) => {
                 let renewal = now + until.duration_since(now).unwrap_or_default() / 2;
-                *kept = Some((headers.clone(), renewal, until));
+                *cached = Some((headers.clone(), renewal, until));
                 Ok(headers)
             }
             (Err(_), Some((headers, _, until))) if now < *until => Ok(headers.clone()),
@@ -250,15 +252,15 @@ impl CloudIdentity {
     async fn fetch_token(&self) -> Result<(HeaderMap, SystemTime), ComponentError> {
         match self {
             Self::Aws(_) => Ok((HeaderMap::new(), SystemTime::now())),
-            Self::Azure(bank, _) => {
-                let token = bank.token().await?;
-                Ok((bearer(&token.text)?, token.until))
+            Self::Azure(token_source, _) => {
+                let token = token_source.token().await?;
+                Ok((bearer_headers(&token.text)?, token.until))
             }
-            Self::Google(bank, _) => {
-                let credentials = bank.find().await?;
+            Self::Google(token_source, _) => {
+                let credentials = token_source.find().await?;
                 let wanted = google::TokenKind::Access(vec![GOOGLE_SCOPE.to_owned()]);
-                let token = bank.token(&credentials, &wanted).await?;
-                let mut headers = bearer(token.text.expose())?;
+                let token = token_source.token(&credentials, &wanted).await?;
+                let mut headers = bearer_headers(token.text.expose())?;
                 if let Some(project) = credentials.quota_project()
                     && let Ok(project) = HeaderValue::from_str(&project)
                 {
@@ -270,7 +272,7 @@ impl CloudIdentity {
     }
 }
 
-fn bearer(token: &str) -> Result<HeaderMap, String> {
+fn bearer_headers(token: &str) -> Result<HeaderMap, String> {
     let value = HeaderValue::from_str(&format!("Bearer {token}"));
     let mut value = value.map_err(|_| "the token is not a valid HTTP header value".to_owned())?;
     value.set_sensitive(true);
@@ -309,10 +311,10 @@ mod tests {
 
     #[tokio::test]
     async fn token_is_cached_for_half_its_lifetime() {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let answer = move || {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let handler = move || {
             // The first token expires at once.
-            let (number, left) = match asked.fetch_add(1, Ordering::Relaxed) {
+            let (number, left) = match requests.fetch_add(1, Ordering::Relaxed) {
                 0 => (1, 0),
                 before => (before + 1, 3600),
             };
@@ -320,11 +322,11 @@ mod tests {
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = axum::serve(listener, Router::new().fallback(answer));
+        let server = axum::serve(listener, Router::new().fallback(handler));
         tokio::spawn(async move { server.await });
-        let bank =
+        let token_source =
             google::TokenSource::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
-        let identity = CloudIdentity::Google(bank.unwrap(), CachedHeaders::default());
+        let identity = CloudIdentity::Google(token_source.unwrap(), CachedHeaders::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {
             let headers = identity

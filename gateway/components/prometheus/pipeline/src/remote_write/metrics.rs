@@ -139,6 +139,7 @@ impl EndpointMetrics {
             let family: Family<EndpointLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
         };
+
         let seconds = metrics.histograms::<EndpointLabels>(
             "prometheus_remote_storage_sent_batch_duration_seconds",
             "Duration of remote write requests",
@@ -149,7 +150,8 @@ impl EndpointMetrics {
             "Number of samples and native histograms dropped before sending, by reason",
         );
         let by_reason = |reason: &str| dropped.get_or_create(&labels.dropped(reason)).clone();
-        let meters = Self {
+
+        let endpoint_metrics = Self {
             by_rules: by_reason("dropped_series"),
             too_old: by_reason("too_old"),
             histograms_off: by_reason("native_histograms_off"),
@@ -205,8 +207,8 @@ impl EndpointMetrics {
             ),
             labels,
         };
-        meters.set(sizes);
-        meters
+        endpoint_metrics.set(sizes);
+        endpoint_metrics
     }
 
     fn set(&self, sizes: QueueSizes) {
@@ -219,8 +221,9 @@ impl EndpointMetrics {
 
     /// Updates the metrics from the counters of the endpoint's queues.
     pub(super) fn observe<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
-        let (mut pending, mut failed) = (0, 0);
-        let mut given_up: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut pending = 0;
+        let mut failed = 0;
+        let mut evicted: BTreeMap<&str, u64> = BTreeMap::new();
         for queue in queues {
             pending += queue.items;
             for (reason, items) in &queue.dropped {
@@ -233,23 +236,25 @@ impl EndpointMetrics {
                     | "replayed"
                     | "dead_lettered:replayed" => {}
                     ours if ours.starts_with("budget_") => {
-                        *given_up.entry(ours).or_default() += items
+                        *evicted.entry(ours).or_default() += items
                     }
                     _ => failed += items,
                 }
             }
         }
-        let whole = |number| i64::try_from(number).unwrap_or(i64::MAX);
-        self.pending.set(whole(pending));
+
+        let to_gauge = |number| i64::try_from(number).unwrap_or(i64::MAX);
+        self.pending.set(to_gauge(pending));
         let requests = pending.div_ceil(self.samples_per_send.get().max(1).unsigned_abs());
-        self.shards_desired.set(whole(requests));
+        self.shards_desired.set(to_gauge(requests));
+
         // The WAL's counters persist across restarts.
-        let follow = |counter: &Counter, total: u64| {
+        let raise_to = |counter: &Counter, total: u64| {
             counter.inc_by(total.saturating_sub(counter.get()));
         };
-        follow(&self.failed, failed);
-        for (reason, items) in given_up {
-            follow(
+        raise_to(&self.failed, failed);
+        for (reason, items) in evicted {
+            raise_to(
                 &self.dropped.get_or_create(&self.labels.dropped(reason)),
                 items,
             );
@@ -305,7 +310,7 @@ pub(super) struct InputMetrics {
 impl InputMetrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
-        let labels = ComponentLabels::of(ctx);
+        let labels = ComponentLabels::new(ctx);
         let counter = |name, help| -> Counter {
             let family: Family<ComponentLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
@@ -314,6 +319,7 @@ impl InputMetrics {
             "prometheus_remote_storage_highest_timestamp_in_seconds",
             "Newest timestamp of a received sample, in seconds since the Unix epoch",
         );
+
         Self {
             samples: counter(
                 "prometheus_remote_storage_samples_in",
@@ -364,12 +370,12 @@ impl InputMetrics {
         self.exemplars.inc_by(written.exemplars);
         self.appended.inc_by(written.items());
         self.appended_exemplars.inc_by(written.exemplars);
-        raise(&self.highest, latest);
+        raise_timestamp(&self.highest, latest);
     }
 }
 
 /// Raises a gauge in seconds to a timestamp in Unix milliseconds.
-pub(super) fn raise(gauge: &Number, latest: Option<i64>) {
+pub(super) fn raise_timestamp(gauge: &Number, latest: Option<i64>) {
     if let Some(latest) = latest {
         let seconds = latest as f64 / 1000.0;
         if seconds > gauge.get() {

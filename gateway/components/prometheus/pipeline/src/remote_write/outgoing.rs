@@ -164,7 +164,7 @@ impl SeriesEncoder {
     }
 
     /// Prepares a request, and marks its series as active.
-    pub(super) fn make(
+    pub(super) fn prepare(
         &self,
         received: &PrometheusPayload,
         active: &ActiveSeries,
@@ -183,7 +183,8 @@ impl SeriesEncoder {
 
     /// Whether the series can be sent unchanged.
     fn passes(&self, received: &PrometheusPayload) -> bool {
-        let (options, written) = (&self.options, received.written());
+        let options = &self.options;
+        let written = received.written();
         options.external.is_empty()
             && options.rules.is_empty()
             && (options.exemplars || written.exemplars == 0)
@@ -206,38 +207,43 @@ impl SeriesEncoder {
             // The version that the endpoint supports is known only when sending.
             custom_buckets: true,
             starts: options.version == Version::V2,
-            earliest: options.age_max.map_or(i64::MIN, earliest),
+            earliest: options.age_max.map_or(i64::MIN, earliest_timestamp),
         };
-        let mut made = PreparedRequests::default();
+
+        let mut prepared = PreparedRequests::default();
         let mut pieces = RequestSplitter::new(options, described);
         let mut memory = EncodeBuffers::default();
         let capacity = self.request_capacity(received);
         let mut unread = received.body().len();
         for whole in series(received.body()) {
             let (original, series) = whole.split_labels();
-            let (mut hash, sample) = (SeriesIndex::hash_of(original), series.only_sample());
+            let mut hash = SeriesIndex::hash_of(original);
+            let sample = series.only_sample();
             active.record(hash);
             let time = sample.map(|sample| sample.timestamp);
-            made.latest = made
+            prepared.latest = prepared
                 .latest
                 .max(time.or_else(|| series.labels_and_latest().1));
+
             let Some(labels) = self.relabel(original, &mut memory) else {
-                made.left_out.by_rules += series.items();
+                prepared.left_out.by_rules += series.items();
                 continue;
             };
             if !std::ptr::eq(labels, original.encoded()) {
                 hash = SeriesIndex::hash_of(Labels::new(labels));
             }
+
             let sample = sample.filter(|sample| sample.timestamp >= parts.earliest);
             let items = match sample {
                 Some(_) => 1,
-                None => made.left_out.count(series, parts),
+                None => prepared.left_out.count(series, parts),
             };
             pieces.make_room(items);
             if pieces.writer.is_empty() {
                 pieces.writer.reserve(capacity.min(unread));
             }
             unread -= whole.bytes().len();
+
             match sample {
                 Some(sample) => pieces.add_sample(labels, hash, sample, parts),
                 None if items > options.items_max => {
@@ -247,8 +253,9 @@ impl SeriesEncoder {
             }
             pieces.add_metadata(labels);
         }
-        made.pieces = pieces.finish();
-        made
+
+        prepared.pieces = pieces.finish();
+        prepared
     }
 
     /// Estimates the bytes of a full request, so that its buffer is rarely copied to grow. Returns
@@ -286,9 +293,9 @@ impl SeriesEncoder {
             }
         }
         // Relabelling cannot produce duplicate names.
-        let is_kept =
+        let survives =
             options.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty();
-        is_kept.then_some(labels.as_slice())
+        survives.then_some(labels.as_slice())
     }
 
     /// The metadata to send. Returns `None` if the request's metadata is sent unchanged, or it has
@@ -304,6 +311,7 @@ impl SeriesEncoder {
         if self.options.version == Version::V2 {
             return (!self.passes(received)).then(|| metadata(received.body()).collect());
         }
+
         let now = Instant::now();
         let mut described = self.described.lock();
         if described.len() > FAMILIES_MAX {
@@ -335,7 +343,7 @@ struct RequestSplitter<'w, 'a> {
     /// The metadata by family, which remote write 2.0 sends with each series.
     families: HashMap<&'a str, Metadata<'a>>,
     /// The families whose metadata the current request has.
-    said: HashSet<&'a str>,
+    families_written: HashSet<&'a str>,
 }
 
 impl<'w, 'a> RequestSplitter<'w, 'a> {
@@ -346,7 +354,7 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
             index: SeriesIndex::default(),
             done: Vec::new(),
             families: HashMap::new(),
-            said: HashSet::new(),
+            families_written: HashSet::new(),
         };
         match options.version {
             Version::V1 => {
@@ -418,14 +426,14 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         let name = Labels::new(labels).get(protos::prometheus::NAME);
         let family = families_of(name).find_map(|family| self.families.get(family));
         if let Some(family) = family
-            && self.said.insert(family.family)
+            && self.families_written.insert(family.family)
         {
             self.writer.metadata(family);
         }
     }
 
     fn close(&mut self) {
-        self.said.clear();
+        self.families_written.clear();
         let (body, written) = self.writer.take();
         let mut index = std::mem::take(&mut self.index);
         index.written.metadata = written.metadata;
@@ -478,12 +486,12 @@ fn pack_by_replica(
     ha_labels: &HaLabels,
 ) -> Vec<(String, PrometheusPayload)> {
     if let Some(replica) = ha_labels.find_only_series_replica(request.body()) {
-        return vec![(replica, pack(request, index))];
+        return vec![(replica, compress_request(request, index))];
     }
 
     let pack_part = |(replica, part): (String, PrometheusPayload)| {
         let index = SeriesIndex::new(part.body());
-        (replica, pack(part, index))
+        (replica, compress_request(part, index))
     };
     ha_labels
         .partition(&request)
@@ -493,7 +501,7 @@ fn pack_by_replica(
 }
 
 /// Adds the Snappy-compressed form to a request, and caches its index for delivery.
-fn pack(mut series: PrometheusPayload, index: SeriesIndex) -> PrometheusPayload {
+fn compress_request(mut series: PrometheusPayload, index: SeriesIndex) -> PrometheusPayload {
     debug_assert_eq!(index, SeriesIndex::new(series.body()));
     if series.frame().codec != Codec::Snappy {
         let packed = Codec::Snappy.compress(series.body());
@@ -504,7 +512,7 @@ fn pack(mut series: PrometheusPayload, index: SeriesIndex) -> PrometheusPayload 
 }
 
 /// The oldest timestamp within this age, in Unix milliseconds.
-pub(super) fn earliest(age: Duration) -> i64 {
+pub(super) fn earliest_timestamp(age: Duration) -> i64 {
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     clock::milliseconds().saturating_sub(age).max(0)
 }

@@ -141,7 +141,7 @@ impl SeriesCache {
     #[inline]
     pub(super) fn expected(&self) -> &[u8] {
         self.guess()
-            .and_then(|place| self.entries.get(place as usize))
+            .and_then(|slot| self.entries.get(slot as usize))
             .map_or(&[], |entry| self.raw(entry))
     }
 
@@ -158,7 +158,7 @@ impl SeriesCache {
     pub(super) fn find(&mut self, raw: &[u8]) -> Option<u32> {
         let guess = self
             .guess()
-            .filter(|place| self.raw(&self.entries[*place as usize]) == raw);
+            .filter(|slot| self.raw(&self.entries[*slot as usize]) == raw);
         let found = guess.or_else(|| self.look_up(raw))?;
         self.follow(found);
         Some(found)
@@ -167,7 +167,7 @@ impl SeriesCache {
     /// Looks up a key in the hash index, without affecting the recorded order.
     pub(super) fn look_up(&mut self, key: &[u8]) -> Option<u32> {
         self.complete_index();
-        let is_it = |place: &u32| self.raw(&self.entries[*place as usize]) == key;
+        let is_it = |slot: &u32| self.raw(&self.entries[*slot as usize]) == key;
         self.index.find(self.hasher.hash_one(key), is_it).copied()
     }
 
@@ -182,12 +182,12 @@ impl SeriesCache {
     ) -> Result<u32, CacheFullError> {
         let last = self.last;
         let first = self.first;
-        let place = self.insert(key, labels)?;
+        let slot = self.insert(key, labels)?;
         if let Some(last) = last {
             self.entries[last as usize].next = NONE;
         }
         (self.last, self.first) = (last, first);
-        Ok(place)
+        Ok(slot)
     }
 
     /// Inserts a new series.
@@ -201,7 +201,7 @@ impl SeriesCache {
         self.complete_index();
         make_room(&mut self.text, raw.len() + labels.len());
         make_room(&mut self.entries, 1);
-        let place = self.entries.len() as u32;
+        let slot = self.entries.len() as u32;
         self.entries.push(CacheEntry {
             at: self.text.len() as u32,
             raw_len: raw.len() as u32,
@@ -214,40 +214,42 @@ impl SeriesCache {
         });
         self.text.extend_from_slice(raw);
         self.text.extend_from_slice(labels);
-        self.add_to_index(place);
-        self.follow(place);
-        Ok(place)
+        self.add_to_index(slot);
+        self.follow(slot);
+        Ok(slot)
     }
 
     fn complete_index(&mut self) {
         self.has_looked_up = true;
         if self.index.len() < self.entries.len() {
             self.index = HashTable::with_capacity(self.entries.len());
-            (0..self.entries.len() as u32).for_each(|place| self.add_to_index(place));
+            (0..self.entries.len() as u32).for_each(|slot| self.add_to_index(slot));
         }
     }
 
-    fn add_to_index(&mut self, place: u32) {
-        let (text, entries, hasher) = (&self.text, &self.entries, &self.hasher);
-        let hash_of = |place: &u32| hasher.hash_one(raw(text, &entries[*place as usize]));
-        let hash = hash_of(&place);
-        self.index.insert_unique(hash, place, hash_of);
+    fn add_to_index(&mut self, slot: u32) {
+        let text = &self.text;
+        let entries = &self.entries;
+        let hasher = &self.hasher;
+        let hash_of = |slot: &u32| hasher.hash_one(raw_series(text, &entries[*slot as usize]));
+        let hash = hash_of(&slot);
+        self.index.insert_unique(hash, slot, hash_of);
     }
 
     /// Records that a series followed the last one.
     #[inline]
-    fn follow(&mut self, place: u32) {
+    fn follow(&mut self, slot: u32) {
         match self.last {
-            None => self.first = Some(place),
-            Some(last) => self.entries[last as usize].next = place,
+            None => self.first = Some(slot),
+            Some(last) => self.entries[last as usize].next = slot,
         }
-        self.last = Some(place);
+        self.last = Some(slot);
     }
 
     /// The entry at an index.
     #[inline]
-    pub(super) fn entry(&mut self, place: u32) -> &mut CacheEntry {
-        &mut self.entries[place as usize]
+    pub(super) fn entry(&mut self, slot: u32) -> &mut CacheEntry {
+        &mut self.entries[slot as usize]
     }
 
     /// All entries.
@@ -273,25 +275,25 @@ impl SeriesCache {
 
     /// Marks `series` as active, and returns those that are not in the cache.
     pub(super) fn revive(&mut self, series: Vec<ActiveSeries>) -> Vec<ActiveSeries> {
-        let places: HashMap<&[u8], usize> = self
+        let slots: HashMap<&[u8], usize> = self
             .entries
             .iter()
             .enumerate()
-            .map(|(place, entry)| (self.labels(entry), place))
+            .map(|(slot, entry)| (self.labels(entry), slot))
             .collect();
-        let place = |series: &ActiveSeries| places.get(&*series.labels).copied();
+        let slot = |series: &ActiveSeries| slots.get(&*series.labels).copied();
         let (there, gone): (Vec<_>, Vec<_>) = series
             .into_iter()
-            .map(|series| (place(&series), series))
-            .partition(|(place, _)| place.is_some());
-        for place in there.into_iter().filter_map(|(place, _)| place) {
-            self.entries[place].live = true;
+            .map(|series| (slot(&series), series))
+            .partition(|(slot, _)| slot.is_some());
+        for slot in there.into_iter().filter_map(|(slot, _)| slot) {
+            self.entries[slot].live = true;
         }
         gone.into_iter().map(|(_, series)| series).collect()
     }
 
     fn raw(&self, entry: &CacheEntry) -> &[u8] {
-        raw(&self.text, entry)
+        raw_series(&self.text, entry)
     }
 
     /// Compacts the cache if many series were missing from `scrape`. Returns the new index for each
@@ -305,23 +307,23 @@ impl SeriesCache {
         if gone < GONE_MIN || gone * 4 < self.entries.len() {
             return None;
         }
-        let (text, entries) = (
-            std::mem::take(&mut self.text),
-            std::mem::take(&mut self.entries),
-        );
+
+        let text = std::mem::take(&mut self.text);
+        let entries = std::mem::take(&mut self.entries);
         self.index.clear();
         (self.packed, self.packed_text) = (Vec::new(), 0);
         (self.last, self.first) = (None, None);
         self.text
             .reserve_exact(text.len() / entries.len() * (entries.len() - gone));
         self.entries.reserve_exact(entries.len() - gone);
+
         let mut moved = vec![NONE; entries.len()];
         for (before, entry) in entries.into_iter().enumerate() {
             if entry.seen != scrape {
                 continue;
             }
-            let place = self.entries.len() as u32;
-            moved[before] = place;
+            let slot = self.entries.len() as u32;
+            moved[before] = slot;
             let start = entry.at as usize;
             let bytes = entry.raw_len as usize + entry.labels_len as usize;
             let at = self.text.len() as u32;
@@ -331,8 +333,8 @@ impl SeriesCache {
                 next: NONE,
                 ..entry
             });
-            self.add_to_index(place);
-            self.follow(place);
+            self.add_to_index(slot);
+            self.follow(slot);
         }
         Some(moved)
     }
@@ -346,7 +348,7 @@ fn make_room<T>(vector: &mut Vec<T>, more: usize) {
     }
 }
 
-fn raw<'t>(text: &'t [u8], entry: &CacheEntry) -> &'t [u8] {
+fn raw_series<'t>(text: &'t [u8], entry: &CacheEntry) -> &'t [u8] {
     let start = entry.at as usize;
     &text[start..start + entry.raw_len as usize]
 }
@@ -355,7 +357,7 @@ fn raw<'t>(text: &'t [u8], entry: &CacheEntry) -> &'t [u8] {
 mod tests {
     use super::*;
 
-    fn insert(cache: &mut SeriesCache, raw: &str) -> u32 {
+    fn insert_series(cache: &mut SeriesCache, raw: &str) -> u32 {
         assert_eq!(cache.find(raw.as_bytes()), None);
         cache
             .insert(raw.as_bytes(), format!("labels of {raw}").as_bytes())
@@ -366,12 +368,12 @@ mod tests {
     fn finds_series_in_any_order_and_predicts_the_next() {
         let mut cache = SeriesCache::default();
         assert_eq!(cache.expected(), b"");
-        let places = ["a", "b", "c"].map(|raw| insert(&mut cache, raw));
+        let slots = ["a", "b", "c"].map(|raw| insert_series(&mut cache, raw));
         cache.rewind();
-        for (raw, place) in ["a", "b", "c"].into_iter().zip(places) {
+        for (raw, slot) in ["a", "b", "c"].into_iter().zip(slots) {
             assert_eq!(cache.expected(), raw.as_bytes());
-            assert_eq!(cache.find(raw.as_bytes()), Some(place));
-            let entry = *cache.entry(place);
+            assert_eq!(cache.find(raw.as_bytes()), Some(slot));
+            let entry = *cache.entry(slot);
             assert_eq!(cache.labels(&entry), format!("labels of {raw}").as_bytes());
         }
         // The cache learns a new order.
@@ -388,9 +390,9 @@ mod tests {
     }
 
     #[test]
-    fn index_is_kept_only_when_order_changes() {
+    fn index_exists_only_when_order_changes() {
         let mut cache = SeriesCache::default();
-        for (answer, indexed) in [
+        for (response, indexed) in [
             ("ab", 0),
             ("ab", 0),
             ("ba", 2),
@@ -399,12 +401,12 @@ mod tests {
             ("c", 3),
         ] {
             cache.rewind();
-            for raw in answer.as_bytes().chunks(1) {
-                let place = cache.find(raw).or_else(|| cache.insert(raw, b"x").ok());
-                assert_eq!(place, Some(u32::from(raw[0] - b'a')), "{answer}");
+            for raw in response.as_bytes().chunks(1) {
+                let slot = cache.find(raw).or_else(|| cache.insert(raw, b"x").ok());
+                assert_eq!(slot, Some(u32::from(raw[0] - b'a')), "{response}");
             }
             cache.rest();
-            assert_eq!(cache.index.len(), indexed, "{answer}");
+            assert_eq!(cache.index.len(), indexed, "{response}");
         }
     }
 
@@ -416,7 +418,7 @@ mod tests {
             cache.rewind();
             for number in known.len()..known.len() + more {
                 let raw = format!("http_requests_total{{path=\"/{number}\"}}");
-                known.push((insert(&mut cache, &raw), raw));
+                known.push((insert_series(&mut cache, &raw), raw));
             }
             let plain = cache.text.len();
             cache.rest();
@@ -425,9 +427,9 @@ mod tests {
             }
             cache.wake();
             assert_eq!(cache.text.len(), plain);
-            for (place, raw) in &known {
-                assert_eq!(cache.find(raw.as_bytes()), Some(*place));
-                let entry = *cache.entry(*place);
+            for (slot, raw) in &known {
+                assert_eq!(cache.find(raw.as_bytes()), Some(*slot));
+                let entry = *cache.entry(*slot);
                 assert_eq!(cache.labels(&entry), format!("labels of {raw}").as_bytes());
             }
         }
@@ -437,8 +439,8 @@ mod tests {
     fn compacts_when_many_series_are_stale() {
         let mut cache = SeriesCache::default();
         for number in 0..1000 {
-            let place = insert(&mut cache, &format!("series {number}"));
-            cache.entry(place).seen = if number % 2 == 0 { 2 } else { 1 };
+            let slot = insert_series(&mut cache, &format!("series {number}"));
+            cache.entry(slot).seen = if number % 2 == 0 { 2 } else { 1 };
         }
         let before = cache.text.len();
         let moved = cache.forget(2).unwrap();
@@ -449,13 +451,13 @@ mod tests {
             let raw = format!("series {number}");
             let found = cache.find(raw.as_bytes());
             assert_eq!(found.is_some(), number % 2 == 0, "{raw}");
-            if let Some(place) = found {
-                let entry = *cache.entry(place);
+            if let Some(slot) = found {
+                let entry = *cache.entry(slot);
                 assert_eq!(cache.labels(&entry), format!("labels of {raw}").as_bytes());
             }
         }
-        let place = cache.find(b"series 0").unwrap();
-        cache.entry(place).seen = 1;
+        let slot = cache.find(b"series 0").unwrap();
+        cache.entry(slot).seen = 1;
         assert_eq!(
             cache.forget(2),
             None,

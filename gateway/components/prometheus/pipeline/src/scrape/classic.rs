@@ -21,7 +21,7 @@ pub(super) enum HistogramRole {
 
 impl HistogramRole {
     /// Classifies the series `name` within the histogram `family`. `bound` is its `le` label.
-    pub(super) fn of(name: &str, family: &str, bound: &str) -> Option<Self> {
+    pub(super) fn from_series(name: &str, family: &str, bound: &str) -> Option<Self> {
         match name.strip_prefix(family)? {
             "_bucket" => {
                 let bound = protos::prometheus::parse_float(bound.as_bytes())?;
@@ -47,7 +47,7 @@ pub(super) struct ClassicHistograms {
 #[derive(Debug)]
 pub(super) struct PendingHistogram {
     /// Its index in the series cache.
-    pub(super) place: u32,
+    pub(super) slot: u32,
     /// The explicit timestamp of its series, if any.
     pub(super) timestamp: Option<i64>,
     pub(super) start: Option<i64>,
@@ -58,9 +58,9 @@ pub(super) struct PendingHistogram {
 }
 
 impl PendingHistogram {
-    fn new(place: u32, timestamp: Option<i64>) -> Self {
+    fn new(slot: u32, timestamp: Option<i64>) -> Self {
         Self {
-            place,
+            slot,
             timestamp,
             start: None,
             upto: Vec::new(),
@@ -81,29 +81,27 @@ impl PendingHistogram {
 
 impl ClassicHistograms {
     /// Returns the cached classification of a series.
-    pub(super) fn part(&self, place: u32) -> Option<Option<(u32, HistogramRole)>> {
-        self.parts.get(&place).copied()
+    pub(super) fn part(&self, slot: u32) -> Option<Option<(u32, HistogramRole)>> {
+        self.parts.get(&slot).copied()
     }
 
     /// Caches the classification of a series.
-    pub(super) fn set(&mut self, place: u32, part: Option<(u32, HistogramRole)>) {
-        self.parts.insert(place, part);
+    pub(super) fn set(&mut self, slot: u32, part: Option<(u32, HistogramRole)>) {
+        self.parts.insert(slot, part);
     }
 
     /// Adds a series to the histogram at `place`. Returns the previous histogram if this starts a
     /// new one.
     pub(super) fn add(
         &mut self,
-        (place, part): (u32, HistogramRole),
+        (slot, part): (u32, HistogramRole),
         value: f64,
         timestamp: Option<i64>,
         exemplar: Option<EncodedExemplar>,
     ) -> Option<PendingHistogram> {
         let ended = match &self.current {
-            Some(current) if current.place == place => None,
-            _ => self
-                .current
-                .replace(PendingHistogram::new(place, timestamp)),
+            Some(current) if current.slot == slot => None,
+            _ => self.current.replace(PendingHistogram::new(slot, timestamp)),
         };
         if let Some(current) = &mut self.current {
             match part {
@@ -130,21 +128,21 @@ impl ClassicHistograms {
 
     /// Updates indices after the series cache was compacted.
     pub(super) fn relocate(&mut self, moved: &[u32]) {
-        let to = |place: u32| {
+        let to = |slot: u32| {
             moved
-                .get(place as usize)
+                .get(slot as usize)
                 .copied()
                 .filter(|to| *to != u32::MAX)
         };
         let parts = std::mem::take(&mut self.parts);
         self.parts = parts
             .into_iter()
-            .filter_map(|(place, part)| {
+            .filter_map(|(slot, part)| {
                 let part = match part {
                     None => None,
                     Some((histogram, part)) => Some((to(histogram)?, part)),
                 };
-                Some((to(place)?, part))
+                Some((to(slot)?, part))
             })
             .collect();
     }
@@ -172,7 +170,7 @@ mod tests {
         ];
         for (name, bound, expected) in table {
             assert_eq!(
-                HistogramRole::of(name, "h", bound),
+                HistogramRole::from_series(name, "h", bound),
                 expected,
                 "{name} {bound}"
             );

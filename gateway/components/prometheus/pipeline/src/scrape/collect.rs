@@ -269,20 +269,23 @@ impl ScrapeCollector {
             self.release(start);
             return Ok(());
         }
+
         self.counts.scraped += 1;
-        let place = self.locate(sample.series)?;
-        if self.settings.to_native && self.gather(place, sample)? {
+        let slot = self.locate(sample.series)?;
+        if self.settings.to_native && self.gather(slot, sample)? {
             // The histogram is counted once, as a whole.
             self.counts.scraped -= 1;
             return Ok(());
         }
-        let Some(time) = self.admit(place, sample.timestamp)? else {
+        let Some(time) = self.admit(slot, sample.timestamp)? else {
             return Ok(());
         };
+
         let exemplar = sample
             .exemplar
             .and_then(|exemplar| self.encode(exemplar, time));
-        let exemplar = exemplar.filter(|exemplar| self.is_new(place, exemplar));
+        let exemplar = exemplar.filter(|exemplar| self.is_new(slot, exemplar));
+
         let waits = self.settings.zeros_since.is_some() && sample.start.is_none();
         if waits && self.known.kind().has_start() {
             // The `_created` line follows the samples it applies to. A counter has only one sample.
@@ -291,14 +294,14 @@ impl ScrapeCollector {
                 self.release(None);
             }
             self.starts.waiting.push(PendingSample {
-                place,
+                slot,
                 value: sample.value,
                 time,
                 exemplar,
             });
             return Ok(());
         }
-        self.write(place, sample.value, time, sample.start, exemplar.as_ref());
+        self.write(slot, sample.value, time, sample.start, exemplar.as_ref());
         Ok(())
     }
 
@@ -306,25 +309,25 @@ impl ScrapeCollector {
     fn release(&mut self, start: Option<i64>) {
         for waiting in std::mem::take(&mut self.starts.waiting) {
             let PendingSample {
-                place,
+                slot,
                 value,
                 time,
                 exemplar,
             } = waiting;
-            self.write(place, value, time, start, exemplar.as_ref());
+            self.write(slot, value, time, start, exemplar.as_ref());
         }
     }
 
     fn write(
         &mut self,
-        place: u32,
+        slot: u32,
         value: f64,
         time: i64,
         start: Option<i64>,
         exemplar: Option<&EncodedExemplar>,
     ) {
-        let zero = self.zero(place, start, time);
-        let entry = *self.cache.entry(place);
+        let zero = self.zero(slot, start, time);
+        let entry = *self.cache.entry(slot);
         let labels = self.cache.labels(&entry);
         if zero.is_none() && exemplar.is_none() {
             return self.writer.sample(labels, value, time, start);
@@ -342,34 +345,36 @@ impl ScrapeCollector {
     }
 
     /// Returns the timestamp of the zero sample to insert before a sample, if any.
-    fn zero(&mut self, place: u32, start: Option<i64>, time: i64) -> Option<i64> {
-        let (start, since) = (start?, self.settings.zeros_since?);
+    fn zero(&mut self, slot: u32, start: Option<i64>, time: i64) -> Option<i64> {
+        let start = start?;
+        let since = self.settings.zeros_since?;
         self.starts
-            .begins(place, start, time, since)
+            .begins(slot, start, time, since)
             .then_some(start)
     }
 
     /// Returns the cache index of a series, inserting it if it is new.
     fn locate(&mut self, series: Series<'_>) -> Result<u32, ScrapeError> {
         match self.cache.find(series.raw()) {
-            Some(place) => Ok(place),
+            Some(slot) => Ok(slot),
             None => self.add(series),
         }
     }
 
     /// Returns the timestamp to write a sample with, or `None` to drop it.
-    fn admit(&mut self, place: u32, timestamp: Option<i64>) -> Result<Option<i64>, ScrapeError> {
-        let entry = self.cache.entry(place);
+    fn admit(&mut self, slot: u32, timestamp: Option<i64>) -> Result<Option<i64>, ScrapeError> {
+        let entry = self.cache.entry(slot);
         if entry.is_dropped() {
             entry.seen = self.scrape;
             // A dropped series needs no staleness marker.
             entry.stamped = true;
             return Ok(None);
         }
+
         self.counts.relabelled += 1;
         let timestamp = timestamp.filter(|_| self.settings.honor_timestamps);
         let time = timestamp.unwrap_or(self.time);
-        let entry = self.cache.entry(place);
+        let entry = self.cache.entry(slot);
         let is_again = entry.seen == self.scrape && !entry.stamped && timestamp.is_none();
         if is_again {
             self.counts.duplicate += 1;
@@ -379,11 +384,13 @@ impl ScrapeCollector {
             self.counts.ahead += 1;
             return Ok(None);
         }
+
         if entry.seen == NEVER || entry.seen < self.good {
             self.counts.added += 1;
         }
         entry.seen = self.scrape;
         entry.stamped = timestamp.is_some() && !self.settings.track_timestamps;
+
         let ScrapeCounts {
             relabelled,
             duplicate,
@@ -421,15 +428,15 @@ impl ScrapeCollector {
         if self.settings.type_labels {
             self.known.label(&mut self.set);
         }
-        merge(
+        merge_target_labels(
             &mut self.set,
             &self.settings.target,
             self.settings.honor_labels,
         );
         self.scratch.clear();
         let rules = &self.settings.rules;
-        let is_kept = rules.apply(&mut self.set, &mut self.relabelling);
-        if !is_kept || self.set.iter().all(|(_, value)| value.is_empty()) {
+        let survives = rules.apply(&mut self.set, &mut self.relabelling);
+        if !survives || self.set.iter().all(|(_, value)| value.is_empty()) {
             return Ok(());
         }
         self.settings.limits.check(&self.set)?;
@@ -453,9 +460,9 @@ impl ScrapeCollector {
 
     /// Whether an exemplar is newer than the series' last one or, if it has no timestamp, differs
     /// from it.
-    fn is_new(&mut self, place: u32, exemplar: &EncodedExemplar) -> bool {
+    fn is_new(&mut self, slot: u32, exemplar: &EncodedExemplar) -> bool {
         let hash = xxh64(&exemplar.labels, exemplar.value.to_bits());
-        let last = self.exemplars.get(&place).copied();
+        let last = self.exemplars.get(&slot).copied();
         let is_old = matches!((last, exemplar.time), (Some((last, _)), Some(time)) if time < last);
         self.counts.old_exemplars += u64::from(is_old);
         let is_new = match (last, exemplar.time) {
@@ -466,7 +473,7 @@ impl ScrapeCollector {
         if is_new {
             let time = exemplar.time.or(last.map(|(time, _)| time));
             self.exemplars
-                .insert(place, (time.unwrap_or(i64::MIN), hash));
+                .insert(slot, (time.unwrap_or(i64::MIN), hash));
         }
         is_new
     }
@@ -645,7 +652,7 @@ pub(super) struct EncodedExemplar {
 
 /// Adds target labels to a series. On a conflict, the series' label wins if `honor_labels` is set,
 /// and is otherwise renamed to `exported_<name>`.
-fn merge(set: &mut LabelSet, target: &[(String, String)], honor_labels: bool) {
+fn merge_target_labels(set: &mut LabelSet, target: &[(String, String)], honor_labels: bool) {
     let mut exported: Vec<(String, String)> = Vec::new();
     for (name, value) in target {
         if honor_labels {

@@ -17,7 +17,7 @@ use super::{
     collect::ScrapeCollector,
     limits::{ExceededLimit, ScrapeError},
     memory::{ScrapeMemory, charge_state},
-    protocol::{ScrapeProtocol, format, is_gzip},
+    protocol::{ScrapeProtocol, is_gzip, response_format},
     target::{SCRAPE_CLASSIC, SCRAPE_NATIVE, read_override},
 };
 
@@ -66,18 +66,20 @@ impl ScrapeClient {
         if target.is_in_process() {
             return self.scrape_in_process(target, &headers, collector).await;
         }
+
         let response = self.client.get(&target.url, &headers).await;
         let response = response.map_err(|error| error.to_string())?;
         if response.status() != StatusCode::OK {
             return Err(format!("server returned HTTP status {}", response.status()).into());
         }
+
         let text = |name| {
             let value = response.headers().get(name);
             value
                 .and_then(|value| value.to_str().ok())
                 .unwrap_or_default()
         };
-        let format = format(text(header::CONTENT_TYPE), self.fallback)?;
+        let format = response_format(text(header::CONTENT_TYPE), self.fallback)?;
         let mut reader = ResponseReader {
             parser: self.create_parser(format, target, collector),
             bytes_max: self.body_bytes_max,
@@ -85,6 +87,7 @@ impl ScrapeClient {
         };
         let is_gzip = is_gzip(text(header::CONTENT_ENCODING))?;
         let mut inflater = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
+
         let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
             let frame =
@@ -92,12 +95,13 @@ impl ScrapeClient {
             if let Ok(data) = frame.into_data() {
                 match &mut inflater {
                     None => reader.parse_chunk(&data, collector)?,
-                    Some(inflater) => inflate(inflater, &data, &mut reader, collector)?,
+                    Some(inflater) => inflate_chunk(inflater, &data, &mut reader, collector)?,
                 }
             }
         }
+
         if let Some(mut inflater) = inflater {
-            inflater.try_finish().map_err(broken)?;
+            inflater.try_finish().map_err(gzip_error)?;
             reader.parse_chunk(inflater.get_ref(), collector)?;
         }
         reader.parser.finish();
@@ -137,7 +141,7 @@ impl ScrapeClient {
             .map_err(|error| error.to_string())?;
         let mut reader = ResponseReader {
             parser: self.create_parser(
-                format(exhibit.content_type, self.fallback)?,
+                response_format(exhibit.content_type, self.fallback)?,
                 target,
                 collector,
             ),
@@ -152,19 +156,19 @@ impl ScrapeClient {
     }
 }
 
-fn broken(error: std::io::Error) -> ScrapeError {
+fn gzip_error(error: std::io::Error) -> ScrapeError {
     format!("invalid gzip in the response: {error}").into()
 }
 
-fn inflate(
+fn inflate_chunk(
     inflater: &mut MultiGzDecoder<Vec<u8>>,
     data: &Bytes,
     reader: &mut ResponseReader,
     collector: &mut ScrapeCollector,
 ) -> Result<(), ScrapeError> {
     for piece in data.chunks(INFLATE_BYTES) {
-        inflater.write_all(piece).map_err(broken)?;
-        inflater.flush().map_err(broken)?;
+        inflater.write_all(piece).map_err(gzip_error)?;
+        inflater.flush().map_err(gzip_error)?;
         reader.parse_chunk(inflater.get_ref(), collector)?;
         inflater.get_mut().clear();
     }

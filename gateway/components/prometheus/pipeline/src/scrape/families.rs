@@ -29,8 +29,8 @@ impl MetadataInterner {
             if held.len() == held.capacity() {
                 held.retain(|_, families| families.strong_count() > 0);
                 // Reserve headroom to amortize the cleanup.
-                let kept = held.len();
-                held.reserve(kept);
+                let live = held.len();
+                held.reserve(live);
             }
             held.insert(hash, Arc::downgrade(families));
             families.clone()
@@ -139,7 +139,7 @@ impl TargetMetadata {
 mod tests {
     use super::*;
 
-    fn known(name: &str, kind: MetricKind) -> TargetMetadata {
+    fn metadata_with(name: &str, kind: MetricKind) -> TargetMetadata {
         let mut known = TargetMetadata::default();
         Arc::make_mut(&mut known.all).set_kind(name, kind);
         known
@@ -149,7 +149,7 @@ mod tests {
     fn equal_metadata_is_shared_until_it_changes() {
         let interner = MetadataInterner::default();
         let mut targets = [MetricKind::Counter, MetricKind::Counter, MetricKind::Gauge]
-            .map(|kind| known("a", kind));
+            .map(|kind| metadata_with("a", kind));
         let [one, same, other] = targets.each_mut().map(|known| known.share(&interner));
         assert!(Arc::ptr_eq(&one, &same));
         assert_eq!(other.get("a").unwrap().kind, MetricKind::Gauge);
@@ -161,7 +161,7 @@ mod tests {
     fn unused_metadata_is_evicted() {
         let interner = MetadataInterner::default();
         for number in 0..1000 {
-            known(&format!("a{number}"), MetricKind::Gauge).share(&interner);
+            metadata_with(&format!("a{number}"), MetricKind::Gauge).share(&interner);
         }
         assert!(interner.0.lock().len() < 10);
     }

@@ -46,7 +46,7 @@ pub type Pool = schedule::ScrapePool<ScrapeCollector>;
 pub struct ReloadState {
     pub pool: Arc<Pool>,
     /// Series state handed off by other nodes.
-    pub letters: Arc<Handoffs>,
+    pub handoffs: Arc<Handoffs>,
 }
 
 /// State shared by the scrape loops of a job.
@@ -56,11 +56,11 @@ pub struct JobContext {
     settings: CollectorSettings,
     extra: bool,
     is_sharded: bool,
-    outlet: ScrapeOutput,
+    output: ScrapeOutput,
     ctx: ComponentContext,
-    meters: ScrapeMetrics,
+    metrics: ScrapeMetrics,
     failures: Option<FailureLog>,
-    letters: Arc<Handoffs>,
+    handoffs: Arc<Handoffs>,
     /// Whether the target limit is exceeded, in which case no target is scraped.
     is_over: bool,
 }
@@ -72,10 +72,10 @@ impl JobContext {
         client: HttpClient,
         rules: RelabelRules,
         ctx: &ComponentContext,
-        kept: &ReloadState,
+        state: &ReloadState,
     ) -> Self {
         let mut headers = HeaderMap::new();
-        let accept = protocol::accept(&arguments.protocols(), arguments.escaping());
+        let accept = protocol::accept_header(&arguments.protocols(), arguments.escaping());
         headers.insert(header::ACCEPT, accept);
         let encoding = if arguments.enable_compression {
             "gzip"
@@ -83,6 +83,7 @@ impl JobContext {
             "identity"
         };
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(encoding));
+
         Self {
             exchange: ScrapeClient {
                 client,
@@ -108,7 +109,7 @@ impl JobContext {
                 keeps_classic: arguments.scrape_classic_histograms,
                 zeros_since: arguments
                     .start_timestamp_zero_ingestion
-                    .then_some(kept.pool.since),
+                    .then_some(state.pool.since),
                 honor_timestamps: arguments.honor_timestamps,
                 track_timestamps: arguments.track_timestamps_staleness,
                 limits: arguments.limits(),
@@ -116,11 +117,11 @@ impl JobContext {
             },
             extra: arguments.extra_metrics,
             is_sharded: arguments.clustering.as_ref().is_some_and(|it| it.enabled),
-            outlet: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).of(ctx)),
+            output: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).of(ctx)),
             ctx: ctx.clone(),
-            meters: ScrapeMetrics::new(ctx),
+            metrics: ScrapeMetrics::new(ctx),
             failures: None,
-            letters: kept.letters.clone(),
+            handoffs: state.handoffs.clone(),
             is_over: false,
         }
     }
@@ -132,7 +133,7 @@ impl JobContext {
 
     /// Marks the job as exceeding its target limit.
     pub fn with_too_many(self) -> Self {
-        self.meters.exceed_targets();
+        self.metrics.exceed_targets();
         Self {
             is_over: true,
             ..self
@@ -145,13 +146,15 @@ impl JobContext {
         (body, written): (Vec<u8>, Written),
         origin: Arc<Origin>,
         routing: BatchRouting,
-        patience: Duration,
+        max_wait: Duration,
         stop: &CancellationToken,
     ) -> u64 {
-        let (items, bytes) = (written.items(), body.len() as u64);
+        let items = written.items();
+        let bytes = body.len() as u64;
         if items == 0 {
             return 0;
         }
+
         let cluster = self.ctx.services().cluster();
         let takeover = self.is_sharded.then(|| cluster.last_takeover());
         let batch = Batch {
@@ -167,11 +170,12 @@ impl JobContext {
             },
             payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
         };
-        match self.outlet.forward(&batch, bytes, patience, stop).await {
-            Ok(()) => drop(self.meters.forwarded.inc_by(items)),
+
+        match self.output.forward(&batch, bytes, max_wait, stop).await {
+            Ok(()) => drop(self.metrics.forwarded.inc_by(items)),
             Err(refusal) => {
                 let id = self.ctx.id();
-                self.meters.lost.inc_by(items);
+                self.metrics.lost.inc_by(items);
                 tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
             }
         }
@@ -190,8 +194,9 @@ impl JobContext {
             self.ctx
                 .limit_state(&mut collector.charge, &Tenant::default());
         }
+
         collector.begin(time);
-        let asked = async {
+        let exchange = async {
             if self.is_over {
                 Err("target_limit exceeded".to_owned().into())
             } else {
@@ -199,16 +204,18 @@ impl JobContext {
             }
         };
         let limit = target.timeout;
-        let result = match timeout(limit, asked).await {
+        let result = match timeout(limit, exchange).await {
             Ok(result) => result,
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
         let result = result.and_then(|()| collector.succeed());
+
         let counts = match &result {
             Ok(counts) => *counts,
             Err(_) => collector.fail(),
         };
-        self.meters.count(&counts, result.as_ref().err());
+        self.metrics.count(&counts, result.as_ref().err());
+
         let extra = ExtraMetrics {
             timeout_seconds: limit.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
@@ -268,7 +275,8 @@ impl Scraper for JobContext {
         collector: &mut ScrapeCollector,
         stop: &CancellationToken,
     ) -> u64 {
-        let (written, origin) = (collector.written(), collector.origin());
+        let written = collector.written();
+        let origin = collector.origin();
         let routing = if self.is_sharded && !target.is_host_local() {
             BatchRouting::Key(target.key(self.ctx.id()))
         } else {
@@ -279,11 +287,11 @@ impl Scraper for JobContext {
     }
 
     async fn inherit(&self, target: u64, collector: &mut ScrapeCollector) {
-        collector.inherit(staleness_handoff::receive(&self.letters, target).await);
+        collector.inherit(staleness_handoff::receive_series(&self.handoffs, target).await);
     }
 
     async fn hand_off(&self, target: u64, mut collector: ScrapeCollector) -> Option<PeerRequest> {
-        staleness_handoff::pack(self.ctx.id(), target, collector.hand_off()).await
+        staleness_handoff::encode_handoff(self.ctx.id(), target, collector.hand_off()).await
     }
 
     /// Marks all series of removed targets stale.
@@ -297,6 +305,6 @@ impl Scraper for JobContext {
     }
 
     fn count(&self, targets: i64) {
-        self.meters.targets(targets);
+        self.metrics.targets(targets);
     }
 }

@@ -142,10 +142,11 @@ impl ScrapeLimits {
     }
 
     fn check_labels(&self, set: &LabelSet) -> Result<(), String> {
-        let metric = cut(set.get(NAME));
+        let metric = truncate_text(set.get(NAME));
         if metric.is_empty() {
             return Err("a series has no name".to_owned());
         }
+
         let over = |value: usize, limit: u64| limit > 0 && value as u64 > limit;
         if over(set.len(), self.labels) {
             let limit = self.labels;
@@ -154,11 +155,12 @@ impl ScrapeLimits {
                 set.len()
             ));
         }
+
         for (name, value) in set.iter() {
             if self.validation == NameValidation::Legacy && !is_legacy(name, value) {
                 return Err(format!(
                     "{metric} has a name that needs metric_name_validation_scheme = \"utf8\": {:?}",
-                    cut(if name == NAME { value } else { name })
+                    truncate_text(if name == NAME { value } else { name })
                 ));
             }
             if over(name.len(), self.name_bytes) {
@@ -166,7 +168,7 @@ impl ScrapeLimits {
                     "{metric} has a label name of {} bytes and label_name_length_limit is {}: {:?}",
                     name.len(),
                     self.name_bytes,
-                    cut(name)
+                    truncate_text(name)
                 ));
             }
             if over(value.len(), self.value_bytes) {
@@ -174,7 +176,7 @@ impl ScrapeLimits {
                     "{metric} has a value of {} bytes and label_value_length_limit is {}: {:?}",
                     value.len(),
                     self.value_bytes,
-                    cut(name)
+                    truncate_text(name)
                 ));
             }
         }
@@ -197,7 +199,7 @@ fn is_legacy(name: &str, value: &str) -> bool {
     }
 }
 
-fn cut(text: &str) -> &str {
+fn truncate_text(text: &str) -> &str {
     &text[..text.floor_char_boundary(SHOWN_BYTES)]
 }
 
@@ -225,6 +227,7 @@ mod tests {
         };
         assert_eq!(none.check(&set("a.b", "c d")), Ok(()));
         assert_eq!(legacy.check(&set("a:b", "c_1")), Ok(()));
+
         let table = [
             (legacy, set("a.b", "c"), "\"a.b\""),
             (legacy, set("a", "c:d"), "\"c:d\""),

@@ -57,7 +57,8 @@ impl ScrapeMemory {
 /// Charges the whole scrape to the state budget. A small target that has not grown always succeeds,
 /// so that a runaway target does not fail the others.
 pub(super) fn charge_state(collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
-    let (size, last_size) = (collector.memory_size(), collector.good_memory_size());
+    let size = collector.memory_size();
+    let last_size = collector.good_memory_size();
     let bytes = peak_bytes(size) as usize;
     if collector.charge.resize(bytes) {
         return Ok(());

@@ -32,6 +32,7 @@ impl ScrapeMetrics {
         let counter = |name, help| component_metrics::counter(ctx, name, help);
         let gauge =
             |name| component_metrics::gauge(ctx, name, "Number of targets this component scrapes");
+
         Self {
             targets: [
                 gauge("prometheus_scrape_targets_gauge"),

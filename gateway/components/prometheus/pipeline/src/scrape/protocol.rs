@@ -78,7 +78,7 @@ impl ScrapeProtocol {
 
 /// Builds the `Accept` header for `protocols`, in order of preference, with the given name
 /// escaping.
-pub(super) fn accept(protocols: &[ScrapeProtocol], escaping: &str) -> HeaderValue {
+pub(super) fn accept_header(protocols: &[ScrapeProtocol], escaping: &str) -> HeaderValue {
     // Six weights cover all five protocols and the wildcard.
     let mut weight = ScrapeProtocol::NATIVE.len() + 1;
     let mut text = String::new();
@@ -101,7 +101,10 @@ pub(super) fn accept(protocols: &[ScrapeProtocol], escaping: &str) -> HeaderValu
 ///
 /// # Errors
 /// Fails if the type is unknown and there is no fallback.
-pub(super) fn format(content_type: &str, fallback: ScrapeProtocol) -> Result<Format, HeaderError> {
+pub(super) fn response_format(
+    content_type: &str,
+    fallback: ScrapeProtocol,
+) -> Result<Format, HeaderError> {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     match media_type.to_ascii_lowercase().as_str() {
         "application/openmetrics-text" => Ok(Format::OpenMetrics),
@@ -135,7 +138,7 @@ mod tests {
     /// The header that Prometheus 3 sends for the same arguments.
     #[test]
     fn accept_header_is_ordered_by_preference() {
-        let header = accept(&ScrapeProtocol::DEFAULT, "underscores");
+        let header = accept_header(&ScrapeProtocol::DEFAULT, "underscores");
         assert_eq!(
             header,
             "application/openmetrics-text;version=1.0.0;escaping=underscores;q=0.6,\
@@ -143,7 +146,7 @@ mod tests {
              text/plain;version=1.0.0;escaping=underscores;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
         );
         assert!(
-            accept(&ScrapeProtocol::NATIVE, "x")
+            accept_header(&ScrapeProtocol::NATIVE, "x")
                 .to_str()
                 .unwrap()
                 .ends_with("*/*;q=0.1")
@@ -166,20 +169,21 @@ mod tests {
             ("text/html", Format::Text),
         ] {
             assert_eq!(
-                format(content_type, ScrapeProtocol::Text0),
+                response_format(content_type, ScrapeProtocol::Text0),
                 Ok(expected),
                 "{content_type}"
             );
         }
+
         assert_eq!(
-            format("", ScrapeProtocol::OpenMetrics1),
+            response_format("", ScrapeProtocol::OpenMetrics1),
             Ok(Format::OpenMetrics)
         );
         assert_eq!(
-            format("text/plain", ScrapeProtocol::Unset),
+            response_format("text/plain", ScrapeProtocol::Unset),
             Ok(Format::Text)
         );
-        let error = format("text/html", ScrapeProtocol::Unset)
+        let error = response_format("text/html", ScrapeProtocol::Unset)
             .unwrap_err()
             .to_string();
         assert!(error.contains("\"text/html\""), "{error}");

@@ -37,7 +37,7 @@ struct HandoffMessage {
 
 /// Encodes a handoff with the target's hash and its compressed series. Returns `None` if there are
 /// no series or too many.
-pub(super) async fn pack(
+pub(super) async fn encode_handoff(
     component: &str,
     target: u64,
     series: Vec<ActiveSeries>,
@@ -52,8 +52,8 @@ pub(super) async fn pack(
 }
 
 /// Takes the series that were handed off for a target.
-pub(super) async fn receive(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
-    let Some(letter) = letters.take(target) else {
+pub(super) async fn receive_series(handoffs: &Handoffs, target: u64) -> Vec<ActiveSeries> {
+    let Some(letter) = handoffs.take(target) else {
         return Vec::new();
     };
     let packed = letter.text.clone();
@@ -75,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    fn series(count: u32, length: usize) -> Vec<ActiveSeries> {
+    fn sample_series(count: u32, length: usize) -> Vec<ActiveSeries> {
         let series = |number: u32| ActiveSeries {
             labels: Bytes::from(number.to_string().repeat(length)),
             histogram: number.is_multiple_of(2),
@@ -85,27 +85,31 @@ mod tests {
 
     #[tokio::test]
     async fn handoff_round_trips() {
-        let letters = Arc::new(Handoffs::default());
-        let handoff_inbox = HandoffInbox(letters.clone());
-        let left = series(1000, 50);
-        let peer_request = pack("prometheus.scrape.a", 7, left.clone()).await;
+        let handoffs = Arc::new(Handoffs::default());
+        let handoff_inbox = HandoffInbox(handoffs.clone());
+        let left = sample_series(1000, 50);
+        let peer_request = encode_handoff("prometheus.scrape.a", 7, left.clone()).await;
         let peer_request = peer_request.unwrap();
         assert_eq!(peer_request.component, "prometheus.scrape.a");
         handoff_inbox.handle(peer_request, None).await.unwrap();
-        assert_eq!(receive(&letters, 7).await, left);
-        assert_eq!(receive(&letters, 7).await, []);
+        assert_eq!(receive_series(&handoffs, 7).await, left);
+        assert_eq!(receive_series(&handoffs, 7).await, []);
     }
 
     #[tokio::test]
     async fn empty_oversized_and_corrupt_handoffs_are_skipped() {
-        assert!(pack("c", 1, Vec::new()).await.is_none());
-        assert!(pack("c", 1, series(17, BYTES_MAX / 16)).await.is_none());
-        let letters = Arc::new(Handoffs::default());
+        assert!(encode_handoff("c", 1, Vec::new()).await.is_none());
+        assert!(
+            encode_handoff("c", 1, sample_series(17, BYTES_MAX / 16))
+                .await
+                .is_none()
+        );
+        let handoffs = Arc::new(Handoffs::default());
         let nonsense = peer_request("c", Signal::Metrics, 1, b"nonsense");
-        HandoffInbox(letters.clone())
+        HandoffInbox(handoffs.clone())
             .handle(nonsense, None)
             .await
             .unwrap();
-        assert_eq!(receive(&letters, 1).await, []);
+        assert_eq!(receive_series(&handoffs, 1).await, []);
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct StartTimestamps {
 /// A sample waiting for its start timestamp.
 #[derive(Debug)]
 pub(super) struct PendingSample {
-    pub(super) place: u32,
+    pub(super) slot: u32,
     pub(super) value: f64,
     pub(super) time: i64,
     pub(super) exemplar: Option<super::collect::EncodedExemplar>,
@@ -24,11 +24,11 @@ impl StartTimestamps {
     /// That is the case if the series was reset, or started after `watched`, the start of this
     /// component. For an earlier start, a previous scraper has already written the zero, and a
     /// backend would reject it as out of order.
-    pub(super) fn begins(&mut self, place: u32, start: i64, time: i64, watched: i64) -> bool {
+    pub(super) fn begins(&mut self, slot: u32, start: i64, time: i64, watched: i64) -> bool {
         if start <= 0 || start >= time {
             return false;
         }
-        match self.known.insert(place, start) {
+        match self.known.insert(slot, start) {
             Some(before) => start > before,
             None => start >= watched,
         }
@@ -39,8 +39,8 @@ impl StartTimestamps {
         let known = std::mem::take(&mut self.known);
         self.known = known
             .into_iter()
-            .filter_map(|(place, start)| {
-                let to = moved.get(place as usize).copied()?;
+            .filter_map(|(slot, start)| {
+                let to = moved.get(slot as usize).copied()?;
                 (to != u32::MAX).then_some((to, start))
             })
             .collect();

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use engine::{discovery::Target, graph::ComponentError};
 use support::{
     duration,
-    scrape::target::{ResolvedTarget, address, given, owned, query, sort, url},
+    scrape::target::{
+        ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, partition_resolved,
+        target_address,
+    },
 };
 
 use super::Arguments;
@@ -30,7 +33,7 @@ fn parse_boolean(text: &str) -> Option<bool> {
 }
 
 /// Returns the deduplicated valid targets, and an error message for each invalid one.
-pub(super) fn resolve(
+pub(super) fn resolve_targets(
     arguments: &Arguments,
     component: &str,
 ) -> (Vec<ResolvedTarget>, Vec<String>) {
@@ -39,38 +42,40 @@ pub(super) fn resolve(
         name => name,
     };
     let targets = arguments.targets.iter();
-    sort(targets.map(|target| one(arguments, Some(job), target)))
+    partition_resolved(targets.map(|target| resolve_one(arguments, Some(job), target)))
 }
 
 /// Resolves one target. `job` is the default for its `job` label.
 ///
 /// # Errors
 /// Fails if the target's labels are invalid.
-pub fn one(
+pub fn resolve_one(
     arguments: &Arguments,
     job: Option<&str>,
     target: &Target,
 ) -> Result<ResolvedTarget, ComponentError> {
-    let address = address(target)?;
-    let wrong = |why: &str| format!("{address}: {why}");
-    let time = |name, default| match given(target, name) {
+    let address = target_address(target)?;
+    let invalid = |why: &str| format!("{address}: {why}");
+    let time = |name, default| match non_empty_label(target, name) {
         None => Ok(default),
         Some(text) => syntax::parse_duration(text)
             .ok()
             .or_else(|| duration::parse(text).ok())
             .filter(|time: &Duration| !time.is_zero())
-            .ok_or_else(|| wrong(&format!("{name} must be a duration greater than 0"))),
+            .ok_or_else(|| invalid(&format!("{name} must be a duration greater than 0"))),
     };
     let interval = time("__scrape_interval__", arguments.scrape_interval)?;
     let timeout = time("__scrape_timeout__", arguments.scrape_timeout)?;
     if timeout > interval {
-        return Err(wrong("the scrape timeout is longer than the interval").into());
+        return Err(invalid("the scrape timeout is longer than the interval").into());
     }
+
     for name in [SCRAPE_NATIVE, SCRAPE_CLASSIC, CONVERT_CLASSIC] {
-        if given(target, name).is_some_and(|value| parse_boolean(value).is_none()) {
-            return Err(wrong(&format!("{name} must be true or false")).into());
+        if non_empty_label(target, name).is_some_and(|value| parse_boolean(value).is_none()) {
+            return Err(invalid(&format!("{name} must be true or false")).into());
         }
     }
+
     let mut labels: BTreeMap<&str, &str> = target
         .iter()
         .filter(|(name, value)| !name.starts_with("__") && !value.is_empty())
@@ -79,10 +84,12 @@ pub fn one(
         labels.entry("job").or_insert(job);
     }
     labels.entry("instance").or_insert(address);
-    let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
-    let path = given(target, "__metrics_path__").unwrap_or(&arguments.metrics_path);
-    let query = query(arguments.params.clone(), target);
-    let url = url(scheme, address, &format!("{path}{query}"))?;
+
+    let scheme = non_empty_label(target, "__scheme__").unwrap_or(&arguments.scheme);
+    let path = non_empty_label(target, "__metrics_path__").unwrap_or(&arguments.metrics_path);
+    let query = build_query(arguments.params.clone(), target);
+    let url = build_url(scheme, address, &format!("{path}{query}"))?;
+
     let mut discovered: BTreeMap<&str, &str> = target.iter().collect();
     discovered.extend(labels.iter());
     discovered.insert("__scheme__", scheme);
@@ -91,8 +98,8 @@ pub fn one(
         job: None,
         interval,
         timeout,
-        labels: owned(labels),
-        discovered: owned(discovered),
+        labels: owned_labels(labels),
+        discovered: owned_labels(discovered),
         url,
     })
 }

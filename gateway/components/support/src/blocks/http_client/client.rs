@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{
     CredentialsError, HttpClientArguments, HttpClientError, RequestError,
-    authorization::AuthorizationSource, headers, settings,
+    authorization::AuthorizationSource, client_settings, parse_headers,
 };
 use crate::response_memory::ResponseCharge;
 
@@ -76,7 +76,7 @@ impl HttpClient {
         arguments: &HttpClientArguments,
         filter: Option<fn(IpAddr) -> bool>,
     ) -> Result<Self, HttpClientError> {
-        let mut settings = settings(
+        let mut settings = client_settings(
             arguments.proxy(),
             arguments.tls_config.as_ref(),
             arguments.enable_http2.unwrap_or(true),
@@ -86,7 +86,7 @@ impl HttpClient {
         let shared = HttpClientInner {
             client: PooledClient::new(settings),
             scheme: AuthorizationSource::new(arguments)?,
-            headers: headers("http_headers", &arguments.http_headers)?,
+            headers: parse_headers("http_headers", &arguments.http_headers)?,
             follow_redirects: arguments.follow_redirects,
         };
         Ok(Self {
@@ -201,9 +201,10 @@ impl HttpClient {
                     .send_once((&method, &body), &url, options, is_trusted)
                     .await?;
             }
+
             let is_same = matches!(response.status().as_u16(), 307 | 308);
             let may_follow = self.shared.follow_redirects && (is_same || !options.keeps_body);
-            match location(&url, &response) {
+            match redirect_target(&url, &response) {
                 Some(next) if may_follow => {
                     url = next?;
                     if !is_same {
@@ -216,6 +217,7 @@ impl HttpClient {
                 _ => return Ok(response),
             }
         }
+
         Err(RequestError::TooManyRedirects {
             url: first.to_string(),
         })
@@ -264,8 +266,8 @@ impl HttpClient {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, RequestError> {
         let options = RequestOptions::with(headers);
-        let answer = self.send_with_redirects(Method::POST, url, &options, body);
-        read_whole(answer, url, limit, bytes_max).await
+        let response = self.send_with_redirects(Method::POST, url, &options, body);
+        read_whole(response, url, limit, bytes_max).await
     }
 
     /// Sends a request with any method and reads the whole response within `limit` and `bytes_max`.
@@ -281,8 +283,8 @@ impl HttpClient {
     ) -> Result<Response<Bytes>, RequestError> {
         let (head, body) = request.into_parts();
         let options = RequestOptions::with(&head.headers);
-        let answer = self.send_with_redirects(head.method, &head.uri, &options, body);
-        read_whole(answer, &head.uri, limit, bytes_max).await
+        let response = self.send_with_redirects(head.method, &head.uri, &options, body);
+        read_whole(response, &head.uri, limit, bytes_max).await
     }
 
     /// Returns the current value of the `Authorization` header.
@@ -326,16 +328,17 @@ impl HttpClient {
 
 /// Awaits a response and reads its body within `limit` and `bytes_max`.
 async fn read_whole(
-    options: impl Future<Output = Result<Response<PooledBody>, RequestError>>,
+    request: impl Future<Output = Result<Response<PooledBody>, RequestError>>,
     url: &Uri,
     limit: Duration,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, RequestError> {
     let work = async {
-        let response = options.await?;
+        let response = request.await?;
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
         let mut charge = ResponseCharge::start();
+
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|source| RequestError::Body {
                 url: url.to_string(),
@@ -360,6 +363,7 @@ async fn read_whole(
         }
         Ok(Response::from_parts(head, charge.attach(bytes.freeze())))
     };
+
     match timeout(limit, work).await {
         Ok(result) => result,
         Err(_) => Err(RequestError::Timeout {
@@ -374,7 +378,8 @@ async fn read_whole(
 fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
     let host = |uri: &Uri| uri.host().unwrap_or_default().to_ascii_lowercase();
     let is_safe = |uri: &Uri| uri.scheme() == Some(&uri::Scheme::HTTPS);
-    let (parent, child) = (host(first), host(other));
+    let parent = host(first);
+    let child = host(other);
     let is_below = child.strip_suffix(&parent).is_some_and(|rest| {
         // IP addresses have no subdomains.
         rest.is_empty() || (rest.ends_with('.') && parent.parse::<IpAddr>().is_err())
@@ -383,7 +388,10 @@ fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
 }
 
 /// Returns the target of a redirect response.
-fn location(url: &Uri, response: &Response<PooledBody>) -> Option<Result<Uri, RequestError>> {
+fn redirect_target(
+    url: &Uri,
+    response: &Response<PooledBody>,
+) -> Option<Result<Uri, RequestError>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
     let location_value = response
         .headers()
@@ -397,7 +405,7 @@ fn location(url: &Uri, response: &Response<PooledBody>) -> Option<Result<Uri, Re
     )
 }
 
-/// Resolves `place` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
+/// Resolves `location_value` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
 pub fn resolve(url: &Uri, location_value: &str) -> Option<Uri> {
     // Fragments are never sent to the server.
     let location_value = location_value.split('#').next().unwrap_or_default();
@@ -411,8 +419,11 @@ pub fn resolve(url: &Uri, location_value: &str) -> Option<Uri> {
             format!("{scheme}://{authority}{}{location_value}", url.path())
         }
         _ => {
-            let folder = url.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-            format!("{scheme}://{authority}{folder}/{location_value}")
+            let directory = url
+                .path()
+                .rsplit_once('/')
+                .map_or("", |(directory, _)| directory);
+            format!("{scheme}://{authority}{directory}/{location_value}")
         }
     };
     let next: Uri = absolute.parse().ok()?;

@@ -21,7 +21,7 @@ pub(super) enum CredentialSource {
 impl CredentialSource {
     /// Combines an inline argument and its `_file` variant. The secret is empty if neither is set.
     pub(super) fn new(text: Option<&Secret>, file: &str) -> Self {
-        match (given(text), file) {
+        match (non_empty(text), file) {
             (None, file) if !file.is_empty() => Self::File(PathBuf::from(file)),
             (text, _) => Self::Text(text.cloned().unwrap_or_default()),
         }
@@ -55,7 +55,7 @@ impl CredentialSource {
 }
 
 /// Treats an empty secret as unset, because it usually comes from an unset environment variable.
-pub(super) fn given(text: Option<&Secret>) -> Option<&Secret> {
+pub(super) fn non_empty(text: Option<&Secret>) -> Option<&Secret> {
     text.filter(|text| !text.expose().is_empty())
 }
 
@@ -65,7 +65,7 @@ pub(super) fn check_exclusive(
     text: Option<&Secret>,
     file: &str,
 ) -> Result<(), ArgumentError> {
-    if given(text).is_some() && !file.is_empty() {
+    if non_empty(text).is_some() && !file.is_empty() {
         let why = format!("and {argument}_file are mutually exclusive; set only one");
         Err(ArgumentError::new(argument, why))
     } else {

@@ -14,9 +14,9 @@ use syntax::Secret;
 use tokio::time::Instant;
 
 use super::{
-    CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError,
-    credential::{CredentialSource, check_exclusive, given},
-    settings, url,
+    CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError, client_settings,
+    credential::{CredentialSource, check_exclusive, non_empty},
+    url,
 };
 use crate::ArgumentError;
 
@@ -93,7 +93,7 @@ impl OAuth2 {
         if self.client_id.is_empty() {
             return missing("client_id");
         }
-        if given(self.client_secret.as_ref()).is_none() && self.client_secret_file.is_empty() {
+        if non_empty(self.client_secret.as_ref()).is_none() && self.client_secret_file.is_empty() {
             return missing("client_secret");
         }
         if self.token_url.is_empty() {
@@ -169,7 +169,7 @@ struct TokenResponse {
 
 impl OAuth2TokenSource {
     pub(super) fn new(block: &OAuth2) -> Result<Self, HttpClientError> {
-        let settings = settings(block.proxy(), block.tls_config.as_ref(), true)
+        let settings = client_settings(block.proxy(), block.tls_config.as_ref(), true)
             .map_err(|error| HttpClientError::OAuth2(Box::new(error)))?;
         let mut form = BTreeMap::from([("grant_type".to_owned(), "client_credentials".to_owned())]);
         if !block.scopes.is_empty() {
@@ -267,7 +267,8 @@ impl OAuth2TokenSource {
                 form.insert("client_secret".to_owned(), secret.expose().to_owned());
             }
             ClientAuthMethod::Header => {
-                let (name, word) = (encode(&self.id), encode(secret.expose()));
+                let name = form_encode(&self.id);
+                let word = form_encode(secret.expose());
                 let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
                 let mut value =
                     HeaderValue::from_str(&text).map_err(|_| TokenError::InvalidSecret)?;
@@ -276,7 +277,8 @@ impl OAuth2TokenSource {
             }
         }
         let pairs = form.iter();
-        let pairs = pairs.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+        let pairs =
+            pairs.map(|(name, value)| format!("{}={}", form_encode(name), form_encode(value)));
         let form = pairs.collect::<Vec<_>>().join("&");
         let request = request.body(Full::new(Bytes::from(form)))?;
         TokenResponse::read(&self.client.send(request, TOKEN_TIMEOUT).await?)
@@ -285,24 +287,24 @@ impl OAuth2TokenSource {
 
 impl TokenResponse {
     /// Parses a token response.
-    fn read(answer: &BackendResponse) -> Result<Self, TokenError> {
-        let given = match serde_json::from_slice(&answer.body) {
+    fn read(response: &BackendResponse) -> Result<Self, TokenError> {
+        let token = match serde_json::from_slice(&response.body) {
             Ok(serde_json::Value::Object(fields)) => Self::from_json(&fields),
-            _ => Self::from_form(&String::from_utf8_lossy(&answer.body)),
+            _ => Self::from_form(&String::from_utf8_lossy(&response.body)),
         };
-        let status = answer.status;
-        if status.is_success() && given.error.is_empty() && !given.access_token.is_empty() {
-            return Ok(given);
+        let status = response.status;
+        if status.is_success() && token.error.is_empty() && !token.access_token.is_empty() {
+            return Ok(token);
         }
-        let words: Vec<_> = [&*given.error, &*given.error_description]
+        let details: Vec<_> = [&*token.error, &*token.error_description]
             .into_iter()
-            .filter(|words| !words.is_empty())
-            .map(|words| words.chars().take(ERROR_CHARS_MAX).collect::<String>())
+            .filter(|details| !details.is_empty())
+            .map(|details| details.chars().take(ERROR_CHARS_MAX).collect::<String>())
             .collect();
-        Err(match (words.is_empty(), status.is_success()) {
+        Err(match (details.is_empty(), status.is_success()) {
             (false, _) => TokenError::Rejected {
                 status,
-                reason: words.join(": "),
+                reason: details.join(": "),
             },
             (true, true) => TokenError::NoToken,
             (true, false) => TokenError::Status(status),
@@ -365,7 +367,7 @@ impl TokenResponse {
     }
 }
 
-fn encode(text: &str) -> String {
+fn form_encode(text: &str) -> String {
     utf8_percent_encode(text, FORM).to_string()
 }
 
@@ -377,13 +379,14 @@ mod tests {
 
     #[test]
     fn parses_json_and_form_token_responses() {
-        let answer = |status, body: &str| {
+        let parse = |status, body: &str| {
             TokenResponse::read(&BackendResponse {
                 status: StatusCode::from_u16(status).unwrap(),
                 headers: HeaderMap::new(),
                 body: Bytes::copy_from_slice(body.as_bytes()),
             })
         };
+
         for (status, body, authorization, seconds) in [
             (
                 200,
@@ -410,10 +413,11 @@ mod tests {
                 60,
             ),
         ] {
-            let given = answer(status, body).unwrap();
-            assert_eq!(given.authorization().expose(), authorization, "{body}");
-            assert_eq!(given.lifetime(), Duration::from_secs(seconds), "{body}");
+            let token = parse(status, body).unwrap();
+            assert_eq!(token.authorization().expose(), authorization, "{body}");
+            assert_eq!(token.lifetime(), Duration::from_secs(seconds), "{body}");
         }
+
         for (status, body, why) in [
             (
                 400,
@@ -424,7 +428,7 @@ mod tests {
             (200, "{}", "no access_token"),
             (500, "<html>", "500 Internal Server Error"),
         ] {
-            let error = answer(status, body).err().unwrap().to_string();
+            let error = parse(status, body).err().unwrap().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

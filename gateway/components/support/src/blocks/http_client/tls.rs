@@ -138,12 +138,13 @@ impl TlsConfig {
             ("key_pem", (self.key_file.as_str(), self.key())),
         ];
         check(pairs)?;
+
         let has = |index: usize| {
             let (_, (file, text)) = pairs[index];
             !file.is_empty() || !text.is_empty()
         };
-        let certificate = written("cert_file", &self.cert_file, "cert_pem");
-        let key = written("key_file", &self.key_file, "key_pem");
+        let certificate = argument_in_use("cert_file", &self.cert_file, "cert_pem");
+        let key = argument_in_use("key_file", &self.key_file, "key_pem");
         match (has(1), has(2)) {
             (true, false) => {
                 return Err(ArgumentError::new(
@@ -154,6 +155,7 @@ impl TlsConfig {
             (false, true) => return Err(ArgumentError::new(key, "requires cert_file or cert_pem")),
             _ => {}
         }
+
         match self.min_version.as_str() {
             "" | "TLS10" | "TLS11" | "TLS12" | "TLS13" => Ok(()),
             _ => Err(ArgumentError::new("min_version", "must be TLS12 or TLS13")),
@@ -162,7 +164,7 @@ impl TlsConfig {
 }
 
 /// Returns the name of whichever argument is set: the file or the inline variant.
-fn written(file: &'static str, path: &str, text: &'static str) -> &'static str {
+fn argument_in_use(file: &'static str, path: &str, text: &'static str) -> &'static str {
     if path.is_empty() { text } else { file }
 }
 

@@ -27,14 +27,14 @@ pub enum UrlError {
 /// # Errors
 /// Fails if it is anything else.
 pub fn url(text: &str) -> Result<Uri, UrlError> {
-    let uri = address(text)?;
+    let uri = parse_address(text)?;
     match without_account(&uri) {
         (_, Some(_)) => Err(UrlError::HasUsername),
         _ => Ok(uri),
     }
 }
 
-fn address(text: &str) -> Result<Uri, UrlError> {
+fn parse_address(text: &str) -> Result<Uri, UrlError> {
     let uri: Uri = text.parse().map_err(UrlError::Malformed)?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
         return Err(UrlError::Scheme);
@@ -53,7 +53,7 @@ impl HttpClientArguments {
     /// # Errors
     /// See [`url()`].
     pub fn at(&self, text: &str) -> Result<(Uri, Self), UrlError> {
-        let (uri, account) = without_account(&address(text)?);
+        let (uri, account) = without_account(&parse_address(text)?);
         let mut arguments = self.clone();
         if let Some(account) = account.filter(|_| self.oauth2.is_none()) {
             arguments.authorization = None;

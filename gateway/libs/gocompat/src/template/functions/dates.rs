@@ -5,12 +5,12 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 use syntax::{format_duration, parse_duration};
 
-use super::{Args, CallResult, FunctionEntry, text};
+use super::{Args, CallResult, FunctionEntry, text_result};
 use crate::template::{TemplateError, value::TemplateValue};
 use crate::{template::clock, time::TimeLayout};
 
 /// Converts a value to a time, falling back to the current time.
-fn time(value: &TemplateValue) -> Zoned {
+fn to_time(value: &TemplateValue) -> Zoned {
     let found = match value {
         TemplateValue::Time(time) => return (**time).clone(),
         TemplateValue::Int(seconds) | TemplateValue::Long(seconds) => {
@@ -23,18 +23,18 @@ fn time(value: &TemplateValue) -> Zoned {
         .to_zoned(TimeZone::system())
 }
 
-fn shown(layout: &str, value: &TemplateValue, zone: &str) -> CallResult {
+fn format_date(layout: &str, value: &TemplateValue, zone: &str) -> CallResult {
     let zone = match zone {
         "Local" => TimeZone::system(),
         zone => TimeZone::get(zone).unwrap_or(TimeZone::UTC),
     };
-    text(TimeLayout::new(layout).format(&time(value).with_time_zone(zone)))
+    text_result(TimeLayout::new(layout).format(&to_time(value).with_time_zone(zone)))
 }
 
 const HTML_DATE: &str = "2006-01-02";
 
 /// Parses a possibly negative duration.
-fn signed(duration: &str) -> Result<SignedDuration, TemplateError> {
+fn parse_signed_duration(duration: &str) -> Result<SignedDuration, TemplateError> {
     let (is_negative, size) = match duration.strip_prefix('-') {
         Some(size) => (true, size),
         None => (false, duration),
@@ -45,12 +45,12 @@ fn signed(duration: &str) -> Result<SignedDuration, TemplateError> {
 
 /// Adds a duration to a time. An invalid duration is an error if `is_strict`, and is ignored
 /// otherwise.
-fn later(args: Args<'_>, is_strict: bool) -> CallResult {
+fn modify_date(args: Args<'_>, is_strict: bool) -> CallResult {
     let TemplateValue::Time(time) = &args[1] else {
         return Err(format!("expected time.Time; got {}", args[1].type_name()).into());
     };
-    let moved =
-        signed(args[0].text()?).and_then(|by| time.checked_add(by).map_err(TemplateError::execute));
+    let moved = parse_signed_duration(args[0].text()?)
+        .and_then(|by| time.checked_add(by).map_err(TemplateError::execute));
     match moved {
         Ok(moved) => Ok(TemplateValue::Time(Box::new(moved))),
         Err(error) if is_strict => Err(error),
@@ -58,7 +58,7 @@ fn later(args: Args<'_>, is_strict: bool) -> CallResult {
     }
 }
 
-fn parsed(args: Args<'_>) -> Result<Zoned, TemplateError> {
+fn parse_date(args: Args<'_>) -> Result<Zoned, TemplateError> {
     let zone = TimeZone::system();
     let layout = TimeLayout::new(args[0].text()?);
     let nanoseconds = layout
@@ -69,20 +69,20 @@ fn parsed(args: Args<'_>) -> Result<Zoned, TemplateError> {
 }
 
 /// Go's zero time, returned when parsing fails.
-fn zero() -> Zoned {
+fn zero_time() -> Zoned {
     let first = jiff::civil::date(1, 1, 1).to_zoned(TimeZone::UTC);
     first.unwrap_or_default()
 }
 
 /// Formats a duration like Go, truncated to seconds.
-fn seconds(size: SignedDuration) -> String {
+fn format_seconds(size: SignedDuration) -> String {
     let sign = if size.is_negative() { "-" } else { "" };
     let size = Duration::from_secs(size.as_secs().unsigned_abs());
     format!("{sign}{}", format_duration(size))
 }
 
 /// The time elapsed since `time`.
-fn since(time: &Zoned) -> SignedDuration {
+fn elapsed_since(time: &Zoned) -> SignedDuration {
     clock::timestamp().duration_since(time.timestamp())
 }
 
@@ -96,18 +96,18 @@ const UNITS: [(u64, &str); 6] = [
     (1, "s"),
 ];
 
-fn rough(args: Args<'_>) -> CallResult {
+fn round_duration(args: Args<'_>) -> CallResult {
     let size = match &args[0] {
-        TemplateValue::Text(duration) => signed(duration).unwrap_or_default(),
+        TemplateValue::Text(duration) => parse_signed_duration(duration).unwrap_or_default(),
         TemplateValue::Long(nanoseconds) => SignedDuration::from_nanos(*nanoseconds),
-        TemplateValue::Time(time) => since(time),
+        TemplateValue::Time(time) => elapsed_since(time),
         _ => SignedDuration::ZERO,
     };
     let size = size.unsigned_abs();
     let unit = UNITS
         .iter()
         .find(|(seconds, _)| size > Duration::from_secs(*seconds));
-    text(unit.map_or("0s".to_owned(), |(seconds, unit)| {
+    text_result(unit.map_or("0s".to_owned(), |(seconds, unit)| {
         format!("{}{unit}", size.as_secs() / seconds)
     }))
 }
@@ -118,30 +118,30 @@ fn of_seconds(args: Args<'_>) -> CallResult {
         TemplateValue::Long(count) => *count,
         _ => 0,
     };
-    text(seconds(SignedDuration::from_secs(count)))
+    text_result(format_seconds(SignedDuration::from_secs(count)))
 }
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("now", 0, 0, |_| Ok(TemplateValue::Time(Box::new(time(&TemplateValue::Missing))))),
-    ("date", 2, 2, |args| shown(args[0].text()?, &args[1], "Local")),
-    ("dateInZone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
-    ("date_in_zone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
-    ("htmlDate", 1, 1, |args| shown(HTML_DATE, &args[0], "Local")),
-    ("htmlDateInZone", 2, 2, |args| shown(HTML_DATE, &args[0], args[1].text()?)),
-    ("dateModify", 2, 2, |args| later(args, false)),
-    ("date_modify", 2, 2, |args| later(args, false)),
-    ("mustDateModify", 2, 2, |args| later(args, true)),
-    ("must_date_modify", 2, 2, |args| later(args, true)),
-    ("toDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parsed(args).unwrap_or_else(|_| zero()))))),
-    ("mustToDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parsed(args)?)))),
+    ("now", 0, 0, |_| Ok(TemplateValue::Time(Box::new(to_time(&TemplateValue::Missing))))),
+    ("date", 2, 2, |args| format_date(args[0].text()?, &args[1], "Local")),
+    ("dateInZone", 3, 3, |args| format_date(args[0].text()?, &args[1], args[2].text()?)),
+    ("date_in_zone", 3, 3, |args| format_date(args[0].text()?, &args[1], args[2].text()?)),
+    ("htmlDate", 1, 1, |args| format_date(HTML_DATE, &args[0], "Local")),
+    ("htmlDateInZone", 2, 2, |args| format_date(HTML_DATE, &args[0], args[1].text()?)),
+    ("dateModify", 2, 2, |args| modify_date(args, false)),
+    ("date_modify", 2, 2, |args| modify_date(args, false)),
+    ("mustDateModify", 2, 2, |args| modify_date(args, true)),
+    ("must_date_modify", 2, 2, |args| modify_date(args, true)),
+    ("toDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parse_date(args).unwrap_or_else(|_| zero_time()))))),
+    ("mustToDate", 2, 2, |args| Ok(TemplateValue::Time(Box::new(parse_date(args)?)))),
     ("unixEpoch", 1, 1, |args| match &args[0] {
-        TemplateValue::Time(time) => text(time.timestamp().as_second().to_string()),
+        TemplateValue::Time(time) => text_result(time.timestamp().as_second().to_string()),
         other => Err(format!("expected time.Time; got {}", other.type_name()).into()),
     }),
     ("ago", 1, 1, |args| {
-        text(seconds(since(&time(&args[0])).round(jiff::Unit::Second).unwrap_or_default()))
+        text_result(format_seconds(elapsed_since(&to_time(&args[0])).round(jiff::Unit::Second).unwrap_or_default()))
     }),
     ("duration", 1, 1, of_seconds),
-    ("durationRound", 1, 1, rough),
+    ("durationRound", 1, 1, round_duration),
 ];

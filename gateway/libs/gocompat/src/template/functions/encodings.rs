@@ -8,17 +8,17 @@ use serde_json::Value as Json;
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 
-use super::{Args, CallResult, FunctionEntry, check_size, count, text};
+use super::{Args, CallResult, FunctionEntry, check_size, text_result, to_count};
 use crate::{
     go_json,
     template::{
         TemplateError,
-        value::{TemplateMap, TemplateValue, hex},
+        value::{TemplateMap, TemplateValue, encode_hex},
     },
 };
 
 /// Quotes a string like Go's `%q`.
-pub(super) fn quoted(from: &str) -> String {
+pub(super) fn quote_text(from: &str) -> String {
     let quoted = syntax::go::sprintf(
         "%q",
         vec![syntax::go::Argument::Text(from.to_owned())],
@@ -36,22 +36,22 @@ const IN_QUERIES: AsciiSet = NON_ALPHANUMERIC
     .remove(b' ');
 
 /// Escapes a string for a URL query.
-pub(super) fn query(from: &str) -> String {
+pub(super) fn escape_query(from: &str) -> String {
     utf8_percent_encode(from, &IN_QUERIES)
         .to_string()
         .replace(' ', "+")
 }
 
 /// Converts decoded bytes to a string. As in Sprig, an error message becomes the result.
-fn decoded(bytes: Result<Vec<u8>, String>) -> CallResult {
-    text(bytes.map_or_else(
+fn decoded_text(bytes: Result<Vec<u8>, String>) -> CallResult {
+    text_result(bytes.map_or_else(
         |error| error,
         |bytes| String::from_utf8_lossy(&bytes).into_owned(),
     ))
 }
 
-fn digest<D: Digest>(args: Args<'_>) -> CallResult {
-    text(hex(&D::digest(args[0].text()?)))
+fn hex_digest<D: Digest>(args: Args<'_>) -> CallResult {
+    text_result(encode_hex(&D::digest(args[0].text()?)))
 }
 
 fn adler32(args: Args<'_>) -> CallResult {
@@ -61,7 +61,7 @@ fn adler32(args: Args<'_>) -> CallResult {
         let one = (one + u32::from(byte)) % BASE;
         (one, (two + one) % BASE)
     });
-    text((two << 16 | one).to_string())
+    text_result((two << 16 | one).to_string())
 }
 
 // === JSON ===
@@ -130,7 +130,7 @@ fn raw_json(value: &TemplateValue) -> String {
 }
 
 /// Indents compact JSON.
-fn pretty(compact: &str) -> String {
+fn indent_json(compact: &str) -> String {
     let mut out = String::with_capacity(compact.len() * 2);
     let (mut depth, mut in_text, mut is_escaped) = (0_usize, false, false);
     let mut letters = compact.chars().peekable();
@@ -138,6 +138,7 @@ fn pretty(compact: &str) -> String {
         out.push('\n');
         out.push_str(&"  ".repeat(depth));
     };
+
     while let Some(letter) = letters.next() {
         if in_text {
             in_text = is_escaped || letter != '"';
@@ -145,6 +146,7 @@ fn pretty(compact: &str) -> String {
             out.push(letter);
             continue;
         }
+
         match letter {
             '{' | '[' => {
                 out.push(letter);
@@ -190,6 +192,7 @@ fn url_parse(args: Args<'_>) -> CallResult {
         Some(("", _)) => return Err("missing protocol scheme".into()),
         _ => (String::new(), rest),
     };
+
     let (mut authority, mut path, mut opaque) = ("", rest, "");
     if let Some(rest) = rest.strip_prefix("//") {
         (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -204,6 +207,7 @@ fn url_parse(args: Args<'_>) -> CallResult {
         Some((name, _)) => name,
         None => host.split(':').next().unwrap_or(host),
     };
+
     let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let members = [
         ("scheme", scheme),
@@ -249,6 +253,7 @@ fn url_join(args: Args<'_>) -> CallResult {
         part(map, "userinfo")?,
     );
     let (opaque, path) = (part(map, "opaque")?, part(map, "path")?);
+
     let mut url = String::new();
     if !scheme.is_empty() {
         url = format!("{scheme}:");
@@ -268,13 +273,14 @@ fn url_join(args: Args<'_>) -> CallResult {
     } else {
         url.push_str(&opaque);
     }
+
     for (sign, part) in [('?', part(map, "query")?), ('#', part(map, "fragment")?)] {
         if !part.is_empty() {
             url.push(sign);
             url.push_str(&part);
         }
     }
-    text(url)
+    text_result(url)
 }
 
 // === Random values ===
@@ -283,50 +289,50 @@ const DIGITS: &str = "0123456789";
 const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// Generates a random string from the characters of `from`.
-fn random(args: Args<'_>, from: &str) -> CallResult {
-    let count = count(&args[0])?;
+fn random_text(args: Args<'_>, from: &str) -> CallResult {
+    let count = to_count(&args[0])?;
     check_size(count)?;
     let mut chance = rand::rng();
     let letters =
         (0..count).map(|_| char::from(from.as_bytes()[chance.random_range(0..from.len())]));
-    text(letters.collect::<String>())
+    text_result(letters.collect::<String>())
 }
 
 fn random_bytes(args: Args<'_>) -> CallResult {
-    let count = count(&args[0])?;
+    let count = to_count(&args[0])?;
     check_size(count)?;
     let mut bytes = vec![0; count];
     rand::rng().fill(bytes.as_mut_slice());
-    text(BASE64_STANDARD.encode(bytes))
+    text_result(BASE64_STANDARD.encode(bytes))
 }
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[FunctionEntry] = &[
-    ("b64enc", 1, 1, |args| text(BASE64_STANDARD.encode(args[0].text()?))),
+    ("b64enc", 1, 1, |args| text_result(BASE64_STANDARD.encode(args[0].text()?))),
     ("b64dec", 1, 1, |args| {
-        decoded(BASE64_STANDARD.decode(args[0].text()?).map_err(|error| error.to_string()))
+        decoded_text(BASE64_STANDARD.decode(args[0].text()?).map_err(|error| error.to_string()))
     }),
-    ("b32enc", 1, 1, |args| text(BASE32.encode(args[0].text()?.as_bytes()))),
+    ("b32enc", 1, 1, |args| text_result(BASE32.encode(args[0].text()?.as_bytes()))),
     ("b32dec", 1, 1, |args| {
-        decoded(BASE32.decode(args[0].text()?.as_bytes()).map_err(|error| error.to_string()))
+        decoded_text(BASE32.decode(args[0].text()?.as_bytes()).map_err(|error| error.to_string()))
     }),
-    ("sha1sum", 1, 1, digest::<Sha1>),
-    ("sha256sum", 1, 1, digest::<Sha256>),
-    ("sha512sum", 1, 1, digest::<Sha512>),
+    ("sha1sum", 1, 1, hex_digest::<Sha1>),
+    ("sha256sum", 1, 1, hex_digest::<Sha256>),
+    ("sha512sum", 1, 1, hex_digest::<Sha512>),
     ("adler32sum", 1, 1, adler32),
     ("fromJson", 1, 1, |args| Ok(read_json(args).unwrap_or(TemplateValue::Missing))),
     ("mustFromJson", 1, 1, read_json),
-    ("toJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),
-    ("mustToJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),
-    ("toRawJson", 1, 1, |args| text(raw_json(&args[0]))),
-    ("mustToRawJson", 1, 1, |args| text(raw_json(&args[0]))),
-    ("toPrettyJson", 1, 1, |args| text(pretty(&go_json::write(&to_json(&args[0]))))),
-    ("mustToPrettyJson", 1, 1, |args| text(pretty(&go_json::write(&to_json(&args[0]))))),
+    ("toJson", 1, 1, |args| text_result(go_json::write(&to_json(&args[0])))),
+    ("mustToJson", 1, 1, |args| text_result(go_json::write(&to_json(&args[0])))),
+    ("toRawJson", 1, 1, |args| text_result(raw_json(&args[0]))),
+    ("mustToRawJson", 1, 1, |args| text_result(raw_json(&args[0]))),
+    ("toPrettyJson", 1, 1, |args| text_result(indent_json(&go_json::write(&to_json(&args[0]))))),
+    ("mustToPrettyJson", 1, 1, |args| text_result(indent_json(&go_json::write(&to_json(&args[0]))))),
     ("urlParse", 1, 1, url_parse),
     ("urlJoin", 1, 1, url_join),
-    ("randAlphaNum", 1, 1, |args| random(args, &format!("{LETTERS}{DIGITS}"))),
-    ("randAlpha", 1, 1, |args| random(args, LETTERS)),
-    ("randNumeric", 1, 1, |args| random(args, DIGITS)),
-    ("randAscii", 1, 1, |args| random(args, &(' '..='~').collect::<String>())),
+    ("randAlphaNum", 1, 1, |args| random_text(args, &format!("{LETTERS}{DIGITS}"))),
+    ("randAlpha", 1, 1, |args| random_text(args, LETTERS)),
+    ("randNumeric", 1, 1, |args| random_text(args, DIGITS)),
+    ("randAscii", 1, 1, |args| random_text(args, &(' '..='~').collect::<String>())),
     ("randBytes", 1, 1, random_bytes),
 ];

@@ -1,6 +1,8 @@
 //! List, map and default-value functions.
 
-use super::{ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, count, text};
+use super::{
+    ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, text_result, to_count,
+};
 use crate::template::TemplateError;
 use crate::template::value::{TemplateMap, TemplateValue};
 
@@ -14,7 +16,7 @@ fn first_true(args: Args<'_>) -> TemplateValue {
     found.cloned().unwrap_or(TemplateValue::Missing)
 }
 
-fn boolean(is_true: bool) -> CallResult {
+fn bool_result(is_true: bool) -> CallResult {
     Ok(TemplateValue::Bool(is_true))
 }
 
@@ -36,28 +38,31 @@ pub(super) fn string_list(value: &TemplateValue) -> Vec<String> {
 }
 
 fn join(args: Args<'_>) -> CallResult {
-    text(string_list(&args[1]).join(args[0].text()?))
+    text_result(string_list(&args[1]).join(args[0].text()?))
 }
 
-fn sorted(args: Args<'_>) -> CallResult {
+fn sort_alpha(args: Args<'_>) -> CallResult {
     let mut texts = string_list(&args[0]);
     texts.sort();
     Ok(TemplateValue::string_list(texts))
 }
 
 /// Builds a list from the items of the first argument.
-fn made(args: Args<'_>, of: impl FnOnce(&[TemplateValue]) -> Vec<TemplateValue>) -> CallResult {
-    TemplateValue::list(of(args[0].items()?))
+fn transform_list(
+    args: Args<'_>,
+    transform: impl FnOnce(&[TemplateValue]) -> Vec<TemplateValue>,
+) -> CallResult {
+    TemplateValue::list(transform(args[0].items()?))
 }
 
-fn unique(items: &[TemplateValue]) -> Vec<TemplateValue> {
-    let mut kept: Vec<TemplateValue> = Vec::new();
+fn unique_items(items: &[TemplateValue]) -> Vec<TemplateValue> {
+    let mut distinct: Vec<TemplateValue> = Vec::new();
     for item in items {
-        if !kept.contains(item) {
-            kept.push(item.clone());
+        if !distinct.contains(item) {
+            distinct.push(item.clone());
         }
     }
-    kept
+    distinct
 }
 
 fn slice(args: Args<'_>) -> CallResult {
@@ -65,9 +70,9 @@ fn slice(args: Args<'_>) -> CallResult {
     if items.is_empty() {
         return Ok(TemplateValue::Missing);
     }
-    let at = |place: Option<&TemplateValue>, missing: usize| match place {
+    let at = |bound: Option<&TemplateValue>, missing: usize| match bound {
         None => Some(missing),
-        Some(place) => usize::try_from(place.to_int()).ok(),
+        Some(bound) => usize::try_from(bound.to_int()).ok(),
     };
     let range = at(args.get(1), 0).zip(at(args.get(2), items.len()));
     let part = range.and_then(|(start, end)| items.get(start..end));
@@ -75,7 +80,7 @@ fn slice(args: Args<'_>) -> CallResult {
 }
 
 fn chunk(args: Args<'_>) -> CallResult {
-    let size = count(&args[0])?;
+    let size = to_count(&args[0])?;
     if size == 0 {
         return Err("the chunk size must be greater than 0".into());
     }
@@ -140,7 +145,7 @@ fn keys(args: Args<'_>) -> CallResult {
 }
 
 /// Implements `pick` (`named`) and `omit`.
-fn chosen(args: Args<'_>, named: bool) -> CallResult {
+fn select_members(args: Args<'_>, named: bool) -> CallResult {
     let names: Result<Vec<&str>, TemplateError> =
         args[1..].iter().map(TemplateValue::text).collect();
     let names = names?;
@@ -190,7 +195,7 @@ fn dig(args: Args<'_>) -> CallResult {
 }
 
 /// Returns the integers from `from` up to, but excluding, `to`.
-fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, TemplateError> {
+fn integer_range(from: i64, to: i64, step: i64) -> Result<Vec<i64>, TemplateError> {
     if step == 0 || (to < from) != (step < 0) {
         return Ok(Vec::new());
     }
@@ -208,7 +213,7 @@ fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, TemplateError> {
 
 fn until(args: Args<'_>) -> CallResult {
     let end = args[0].int()?;
-    steps(0, end, if end < 0 { -1 } else { 1 }).map(TemplateValue::ints)
+    integer_range(0, end, if end < 0 { -1 } else { 1 }).map(TemplateValue::ints)
 }
 
 fn seq(args: Args<'_>) -> CallResult {
@@ -217,12 +222,12 @@ fn seq(args: Args<'_>) -> CallResult {
         [to] => (1, None, *to),
         [from, to] => (*from, None, *to),
         [from, step, to] => (*from, Some(*step), *to),
-        _ => return text(""),
+        _ => return text_result(""),
     };
     let one = if to < from { -1 } else { 1 };
-    let numbers = steps(from, to.saturating_add(one), step.unwrap_or(one))?;
+    let numbers = integer_range(from, to.saturating_add(one), step.unwrap_or(one))?;
     let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
-    text(numbers.join(" "))
+    text_result(numbers.join(" "))
 }
 
 /// The `must*` variants differ only in how they fail in Go, so they share an implementation.
@@ -234,35 +239,35 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("mustFirst", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(TemplateValue::Missing))),
     ("last", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(TemplateValue::Missing))),
     ("mustLast", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(TemplateValue::Missing))),
-    ("rest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
-    ("mustRest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
-    ("initial", 1, 1, |args| made(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
-    ("mustInitial", 1, 1, |args| made(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
-    ("append", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
-    ("mustAppend", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
-    ("push", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
-    ("mustPush", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
-    ("prepend", 2, 2, |args| made(args, |items| [&args[1..], items].concat())),
-    ("mustPrepend", 2, 2, |args| made(args, |items| [&args[1..], items].concat())),
-    ("reverse", 1, 1, |args| made(args, |items| items.iter().rev().cloned().collect())),
-    ("mustReverse", 1, 1, |args| made(args, |items| items.iter().rev().cloned().collect())),
-    ("uniq", 1, 1, |args| made(args, unique)),
-    ("mustUniq", 1, 1, |args| made(args, unique)),
-    ("compact", 1, 1, |args| made(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
-    ("mustCompact", 1, 1, |args| made(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
+    ("rest", 1, 1, |args| transform_list(args, |items| items.iter().skip(1).cloned().collect())),
+    ("mustRest", 1, 1, |args| transform_list(args, |items| items.iter().skip(1).cloned().collect())),
+    ("initial", 1, 1, |args| transform_list(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
+    ("mustInitial", 1, 1, |args| transform_list(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
+    ("append", 2, 2, |args| transform_list(args, |items| [items, &args[1..]].concat())),
+    ("mustAppend", 2, 2, |args| transform_list(args, |items| [items, &args[1..]].concat())),
+    ("push", 2, 2, |args| transform_list(args, |items| [items, &args[1..]].concat())),
+    ("mustPush", 2, 2, |args| transform_list(args, |items| [items, &args[1..]].concat())),
+    ("prepend", 2, 2, |args| transform_list(args, |items| [&args[1..], items].concat())),
+    ("mustPrepend", 2, 2, |args| transform_list(args, |items| [&args[1..], items].concat())),
+    ("reverse", 1, 1, |args| transform_list(args, |items| items.iter().rev().cloned().collect())),
+    ("mustReverse", 1, 1, |args| transform_list(args, |items| items.iter().rev().cloned().collect())),
+    ("uniq", 1, 1, |args| transform_list(args, unique_items)),
+    ("mustUniq", 1, 1, |args| transform_list(args, unique_items)),
+    ("compact", 1, 1, |args| transform_list(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
+    ("mustCompact", 1, 1, |args| transform_list(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
     ("without", 1, ANY, |args| {
-        made(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
+        transform_list(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
     }),
     ("mustWithout", 1, ANY, |args| {
-        made(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
+        transform_list(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
     }),
     ("has", 2, 2, |args| match &args[1] {
-        TemplateValue::Missing => boolean(false),
-        list => boolean(list.items()?.contains(&args[0])),
+        TemplateValue::Missing => bool_result(false),
+        list => bool_result(list.items()?.contains(&args[0])),
     }),
     ("mustHas", 2, 2, |args| match &args[1] {
-        TemplateValue::Missing => boolean(false),
-        list => boolean(list.items()?.contains(&args[0])),
+        TemplateValue::Missing => bool_result(false),
+        list => bool_result(list.items()?.contains(&args[0])),
     }),
     ("slice", 1, 3, slice),
     ("mustSlice", 1, 3, slice),
@@ -270,55 +275,55 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("mustChunk", 2, 2, chunk),
     ("concat", 0, ANY, concat),
     ("join", 2, 2, join),
-    ("sortAlpha", 1, 1, sorted),
+    ("sortAlpha", 1, 1, sort_alpha),
     ("toStrings", 1, 1, |args| Ok(TemplateValue::string_list(string_list(&args[0])))),
     ("until", 1, 1, until),
     ("untilStep", 3, 3, |args| {
-        steps(args[0].int()?, args[1].int()?, args[2].int()?).map(TemplateValue::ints)
+        integer_range(args[0].int()?, args[1].int()?, args[2].int()?).map(TemplateValue::ints)
     }),
     ("seq", 0, ANY, seq),
     ("dict", 0, ANY, dict),
     ("get", 2, 2, get),
     ("set", 3, 3, set),
     ("unset", 2, 2, unset),
-    ("hasKey", 2, 2, |args| boolean(args[0].members()?.get(args[1].text()?).is_some())),
+    ("hasKey", 2, 2, |args| bool_result(args[0].members()?.get(args[1].text()?).is_some())),
     ("pluck", 1, ANY, pluck),
     ("keys", 0, ANY, keys),
     ("values", 1, 1, |args| TemplateValue::list(args[0].members()?.all().into_iter().map(|(_, value)| value))),
-    ("pick", 1, ANY, |args| chosen(args, true)),
-    ("omit", 1, ANY, |args| chosen(args, false)),
+    ("pick", 1, ANY, |args| select_members(args, true)),
+    ("omit", 1, ANY, |args| select_members(args, false)),
     ("merge", 1, ANY, |args| merge(args, false)),
     ("mustMerge", 1, ANY, |args| merge(args, false)),
     ("mergeOverwrite", 1, ANY, |args| merge(args, true)),
     ("mustMergeOverwrite", 1, ANY, |args| merge(args, true)),
     ("dig", 3, ANY, dig),
-    ("deepCopy", 1, 1, |args| Ok(copied(&args[0]))),
-    ("mustDeepCopy", 1, 1, |args| Ok(copied(&args[0]))),
+    ("deepCopy", 1, 1, |args| Ok(deep_copy(&args[0]))),
+    ("mustDeepCopy", 1, 1, |args| Ok(deep_copy(&args[0]))),
     ("default", 1, 2, |args| {
         let value = args.get(1).filter(|value| !is_empty(value));
         Ok(value.unwrap_or(&args[0]).clone())
     }),
-    ("empty", 1, 1, |args| boolean(is_empty(&args[0]))),
+    ("empty", 1, 1, |args| bool_result(is_empty(&args[0]))),
     ("coalesce", 0, ANY, |args| Ok(first_true(args))),
-    ("all", 0, ANY, |args| boolean(!args.iter().any(is_empty))),
-    ("any", 0, ANY, |args| boolean(!args.iter().all(is_empty))),
+    ("all", 0, ANY, |args| bool_result(!args.iter().any(is_empty))),
+    ("any", 0, ANY, |args| bool_result(!args.iter().all(is_empty))),
     ("ternary", 3, 3, |args| match &args[2] {
         TemplateValue::Bool(is_true) => Ok(args[usize::from(!is_true)].clone()),
         other => Err(format!("expected bool; got {}", other.type_name()).into()),
     }),
-    ("typeOf", 1, 1, |args| text(args[0].type_name())),
-    ("typeIs", 2, 2, |args| boolean(args[0].text()? == args[1].type_name())),
+    ("typeOf", 1, 1, |args| text_result(args[0].type_name())),
+    ("typeIs", 2, 2, |args| bool_result(args[0].text()? == args[1].type_name())),
     ("typeIsLike", 2, 2, |args| {
         let (wanted, found) = (args[0].text()?, args[1].type_name());
-        boolean(wanted == found || found.strip_prefix('*') == Some(wanted))
+        bool_result(wanted == found || found.strip_prefix('*') == Some(wanted))
     }),
-    ("kindOf", 1, 1, |args| text(args[0].kind())),
-    ("kindIs", 2, 2, |args| boolean(args[0].text()? == args[1].kind())),
-    ("deepEqual", 2, 2, |args| boolean(args[0] == args[1])),
+    ("kindOf", 1, 1, |args| text_result(args[0].kind())),
+    ("kindIs", 2, 2, |args| bool_result(args[0].text()? == args[1].kind())),
+    ("deepEqual", 2, 2, |args| bool_result(args[0] == args[1])),
 ];
 
 /// Returns a deep copy that `set` can change independently.
-fn copied(value: &TemplateValue) -> TemplateValue {
+fn deep_copy(value: &TemplateValue) -> TemplateValue {
     match value {
         TemplateValue::Map(map) => TemplateValue::Map(map.copied()),
         other => other.clone(),

@@ -3,23 +3,23 @@
 use rand::Rng;
 use uuid::Uuid;
 
-use super::{ANY, Args, CallResult, FunctionEntry, text};
+use super::{ANY, Args, CallResult, FunctionEntry, text_result};
 use crate::template::{
     semver::{SemanticVersion, satisfies},
     value::TemplateValue,
 };
 
 /// Folds integers, wrapping on overflow as Go does.
-fn whole(args: Args<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> CallResult {
+fn fold_integers(args: Args<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> CallResult {
     let mut numbers = args.iter().map(TemplateValue::to_int);
     let start = start.or_else(|| numbers.next()).unwrap_or(0);
     Ok(TemplateValue::Long(numbers.fold(start, step)))
 }
 
-fn divided(args: Args<'_>, step: fn(i64, i64) -> i64) -> CallResult {
+fn divide_integers(args: Args<'_>, step: fn(i64, i64) -> i64) -> CallResult {
     match args[1].to_int() {
         0 => Err("integer divide by zero".into()),
-        _ => whole(args, None, step),
+        _ => fold_integers(args, None, step),
     }
 }
 
@@ -86,7 +86,7 @@ impl Decimal {
     }
 }
 
-fn decimal(
+fn fold_decimals(
     args: Args<'_>,
     step: fn(Decimal, Decimal) -> Option<Decimal>,
     rough: fn(f64, f64) -> f64,
@@ -107,15 +107,15 @@ fn subtract(one: Decimal, two: Decimal) -> Option<Decimal> {
     one.add(Decimal { digits, ..two })
 }
 
-fn float(args: Args<'_>, step: fn(f64, f64) -> f64) -> CallResult {
+fn fold_floats(args: Args<'_>, step: fn(f64, f64) -> f64) -> CallResult {
     let numbers = args.iter().map(TemplateValue::to_float);
     Ok(TemplateValue::Float(numbers.reduce(step).unwrap_or(0.0)))
 }
 
 fn round(args: Args<'_>) -> CallResult {
-    let (value, places) = (args[0].to_float(), args[1].int()?);
+    let (value, decimals) = (args[0].to_float(), args[1].int()?);
     let up_from = args.get(2).map_or(0.5, TemplateValue::to_float);
-    let power = 10_f64.powi(i32::try_from(places).unwrap_or(0));
+    let power = 10_f64.powi(i32::try_from(decimals).unwrap_or(0));
     let digits = value * power;
     let is_up = digits.fract() >= up_from;
     Ok(TemplateValue::Float(
@@ -123,7 +123,7 @@ fn round(args: Args<'_>) -> CallResult {
     ))
 }
 
-fn random(args: Args<'_>) -> CallResult {
+fn random_integer(args: Args<'_>) -> CallResult {
     let (least, end) = (args[0].int()?, args[1].int()?);
     if least < end {
         Ok(TemplateValue::Int(rand::rng().random_range(least..end)))
@@ -139,30 +139,30 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("atoi", 1, 1, |args| Ok(TemplateValue::Int(args[0].text()?.parse().unwrap_or(0)))),
     ("float64", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float()))),
     ("toDecimal", 1, 1, |args| Ok(TemplateValue::Long(i64::from_str_radix(&args[0].shown(), 8).unwrap_or(0)))),
-    ("add", 0, ANY, |args| whole(args, Some(0), i64::wrapping_add)),
-    ("add1", 1, 1, |args| whole(args, Some(1), i64::wrapping_add)),
-    ("sub", 2, 2, |args| whole(args, None, i64::wrapping_sub)),
-    ("mul", 1, ANY, |args| whole(args, None, i64::wrapping_mul)),
-    ("div", 2, 2, |args| divided(args, i64::wrapping_div)),
-    ("mod", 2, 2, |args| divided(args, i64::wrapping_rem)),
-    ("max", 1, ANY, |args| whole(args, None, i64::max)),
-    ("biggest", 1, ANY, |args| whole(args, None, i64::max)),
-    ("min", 1, ANY, |args| whole(args, None, i64::min)),
-    ("addf", 0, ANY, |args| decimal(args, Decimal::add, |one, two| one + two)),
-    ("add1f", 1, 1, |args| decimal(&[args[0].clone(), TemplateValue::Int(1)], Decimal::add, |one, two| one + two)),
-    ("subf", 1, ANY, |args| decimal(args, subtract, |one, two| one - two)),
-    ("mulf", 1, ANY, |args| decimal(args, Decimal::multiply, |one, two| one * two)),
-    ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".into()) } else { decimal(args, Decimal::divide, |one, two| one / two) }),
-    ("maxf", 1, ANY, |args| float(args, f64::max)),
-    ("minf", 1, ANY, |args| float(args, f64::min)),
+    ("add", 0, ANY, |args| fold_integers(args, Some(0), i64::wrapping_add)),
+    ("add1", 1, 1, |args| fold_integers(args, Some(1), i64::wrapping_add)),
+    ("sub", 2, 2, |args| fold_integers(args, None, i64::wrapping_sub)),
+    ("mul", 1, ANY, |args| fold_integers(args, None, i64::wrapping_mul)),
+    ("div", 2, 2, |args| divide_integers(args, i64::wrapping_div)),
+    ("mod", 2, 2, |args| divide_integers(args, i64::wrapping_rem)),
+    ("max", 1, ANY, |args| fold_integers(args, None, i64::max)),
+    ("biggest", 1, ANY, |args| fold_integers(args, None, i64::max)),
+    ("min", 1, ANY, |args| fold_integers(args, None, i64::min)),
+    ("addf", 0, ANY, |args| fold_decimals(args, Decimal::add, |one, two| one + two)),
+    ("add1f", 1, 1, |args| fold_decimals(&[args[0].clone(), TemplateValue::Int(1)], Decimal::add, |one, two| one + two)),
+    ("subf", 1, ANY, |args| fold_decimals(args, subtract, |one, two| one - two)),
+    ("mulf", 1, ANY, |args| fold_decimals(args, Decimal::multiply, |one, two| one * two)),
+    ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".into()) } else { fold_decimals(args, Decimal::divide, |one, two| one / two) }),
+    ("maxf", 1, ANY, |args| fold_floats(args, f64::max)),
+    ("minf", 1, ANY, |args| fold_floats(args, f64::min)),
     ("ceil", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float().ceil()))),
     ("floor", 1, 1, |args| Ok(TemplateValue::Float(args[0].to_float().floor()))),
     ("round", 2, 3, round),
-    ("randInt", 2, 2, random),
+    ("randInt", 2, 2, random_integer),
     ("semver", 1, 1, |args| Ok(TemplateValue::Version(SemanticVersion::new(args[0].text()?)?.into()))),
     ("semverCompare", 2, 2, |args| {
         let version = SemanticVersion::new(args[1].text()?)?;
         satisfies(args[0].text()?, &version).map(TemplateValue::Bool)
     }),
-    ("uuidv4", 0, 0, |_| text(Uuid::new_v4().to_string())),
+    ("uuidv4", 0, 0, |_| text_result(Uuid::new_v4().to_string())),
 ];

@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::HashMap, rc::Rc};
 use regex::{NoExpand, Regex};
 use syntax::pattern::quote;
 
-use super::{Args, CallResult, FunctionEntry, letters, text};
+use super::{Args, CallResult, FunctionEntry, map_text, text_result};
 use crate::regexp::search;
 use crate::template::TemplateError;
 use crate::template::value::TemplateValue;
@@ -18,7 +18,7 @@ thread_local! {
     static PATTERNS: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
-fn pattern(source: &TemplateValue) -> Result<Rc<Regex>, TemplateError> {
+fn compile_regex(source: &TemplateValue) -> Result<Rc<Regex>, TemplateError> {
     let source = source.text()?;
     PATTERNS.with_borrow_mut(|known| {
         if let Some(regex) = known.get(source) {
@@ -34,9 +34,9 @@ fn pattern(source: &TemplateValue) -> Result<Rc<Regex>, TemplateError> {
 }
 
 pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
-    let regex = pattern(&args[0])?;
+    let regex = compile_regex(&args[0])?;
     let (from, new) = (args[1].text()?, args[2].text()?);
-    text(if is_literal {
+    text_result(if is_literal {
         regex.replace_all(from, NoExpand(new))
     } else {
         regex.replace_all(from, new)
@@ -45,13 +45,13 @@ pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
 
 fn is_match(args: Args<'_>) -> CallResult {
     Ok(TemplateValue::Bool(
-        pattern(&args[0])?.is_match(args[1].text()?),
+        compile_regex(&args[0])?.is_match(args[1].text()?),
     ))
 }
 
 fn find(args: Args<'_>) -> CallResult {
-    let regex = pattern(&args[0])?;
-    text(
+    let regex = compile_regex(&args[0])?;
+    text_result(
         regex
             .find(args[1].text()?)
             .map_or("", |found| found.as_str()),
@@ -59,14 +59,18 @@ fn find(args: Args<'_>) -> CallResult {
 }
 
 /// Converts a match limit. A negative value means no limit.
-fn most(count: &TemplateValue) -> Result<usize, TemplateError> {
+fn match_limit(count: &TemplateValue) -> Result<usize, TemplateError> {
     count
         .int()
         .map(|count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 fn find_all(args: Args<'_>) -> CallResult {
-    let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
+    let (regex, from, most) = (
+        compile_regex(&args[0])?,
+        args[1].text()?,
+        match_limit(&args[2])?,
+    );
     let found = regex.find_iter(from).take(most);
     Ok(TemplateValue::string_list(
         found.map(|found| found.as_str()),
@@ -75,7 +79,11 @@ fn find_all(args: Args<'_>) -> CallResult {
 
 /// Splits at matches. As in Go, an empty match at the start yields no leading part.
 fn split(args: Args<'_>) -> CallResult {
-    let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
+    let (regex, from, most) = (
+        compile_regex(&args[0])?,
+        args[1].text()?,
+        match_limit(&args[2])?,
+    );
     if most == 0 {
         return Ok(TemplateValue::string_list([""; 0]));
     }
@@ -108,5 +116,5 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("mustRegexReplaceAllLiteral", 3, 3, |args| replace(args, true)),
     ("regexSplit", 3, 3, split),
     ("mustRegexSplit", 3, 3, split),
-    ("regexQuoteMeta", 1, 1, |args| letters(args, quote)),
+    ("regexQuoteMeta", 1, 1, |args| map_text(args, quote)),
 ];

@@ -57,7 +57,7 @@ enum CharacterClass {
     Other,
 }
 
-fn kind(letter: char) -> CharacterClass {
+fn classify_character(letter: char) -> CharacterClass {
     match letter {
         '-' | '_' => CharacterClass::Connector,
         letter if letter.is_whitespace() => CharacterClass::Connector,
@@ -72,21 +72,24 @@ fn kind(letter: char) -> CharacterClass {
 }
 
 /// Splits into words: `HTTPServer2` becomes `HTTP`, `Server` and `2`.
-fn words(from: &str) -> Vec<(CharacterClass, &str)> {
+fn split_words(from: &str) -> Vec<(CharacterClass, &str)> {
     let mut words = Vec::new();
     let mut rest = from;
     while let Some(first) = rest.chars().next() {
-        let first = kind(first);
-        let mut kinds = rest.char_indices().map(|(at, letter)| (at, kind(letter)));
+        let first = classify_character(first);
+        let mut kinds = rest
+            .char_indices()
+            .map(|(at, letter)| (at, classify_character(letter)));
         let capitals = rest
             .chars()
-            .take_while(|letter| kind(*letter) == CharacterClass::Capital);
+            .take_while(|letter| classify_character(*letter) == CharacterClass::Capital);
         let capitals: Vec<usize> = capitals.map(char::len_utf8).collect();
+
         let end = match capitals.as_slice() {
             // The last of several uppercase letters starts the following word.
             [before @ .., last] if !before.is_empty() => {
                 let end: usize = capitals.iter().sum();
-                let next = rest[end..].chars().next().map(kind);
+                let next = rest[end..].chars().next().map(classify_character);
                 if next == Some(CharacterClass::Letters) {
                     end - last
                 } else {
@@ -103,6 +106,7 @@ fn words(from: &str) -> Vec<(CharacterClass, &str)> {
                 .find(|(_, kind)| *kind != first)
                 .map_or(rest.len(), |(at, _)| at),
         };
+
         words.push((first, &rest[..end]));
         rest = &rest[end..];
     }
@@ -111,8 +115,8 @@ fn words(from: &str) -> Vec<(CharacterClass, &str)> {
 
 /// Converts to lowercase words joined by `connector`, as in `http_server`. A number joins the
 /// previous word unless lowercase letters follow: `bld4_floor_3rd`.
-pub(super) fn connected(from: &str, connector: char) -> String {
-    let words = words(from);
+pub(super) fn join_words(from: &str, connector: char) -> String {
+    let words = split_words(from);
     let mut out = String::with_capacity(from.len() + 4);
     let mut in_number = false;
     for (at, (kind, word)) in words.iter().enumerate() {
@@ -121,6 +125,7 @@ pub(super) fn connected(from: &str, connector: char) -> String {
             CharacterClass::Capital => out.push_str(&word.to_lowercase()),
             _ => out.push_str(word),
         }
+
         let Some((next, _)) = words.get(at + 1) else {
             break;
         };
@@ -151,12 +156,12 @@ pub(super) fn connected(from: &str, connector: char) -> String {
 pub(super) fn camel_case(from: &str) -> String {
     let start = from.len()
         - from
-            .trim_start_matches(|letter| kind(letter) == CharacterClass::Connector)
+            .trim_start_matches(|letter| classify_character(letter) == CharacterClass::Connector)
             .len();
     let mut out = from[..start].to_owned();
     let mut before = None;
     for letter in from[start..].chars() {
-        let is_connector = kind(letter) == CharacterClass::Connector;
+        let is_connector = classify_character(letter) == CharacterClass::Connector;
         match before {
             Some(connector) if is_connector => out.push(connector),
             None if !is_connector && out.len() > start => out.push(letter),
@@ -184,6 +189,7 @@ pub(super) fn wrap(
         from.len()
             .saturating_add((from.len() / width).saturating_mul(end.len())),
     )?;
+
     let mut out = String::with_capacity(from.len());
     let mut rest = from;
     while rest.len() > width {
@@ -199,6 +205,7 @@ pub(super) fn wrap(
             None if cuts => rest.split_at(rest.floor_char_boundary(width).max(first_length(rest))),
             None => break,
         };
+
         out.push_str(line);
         out.push_str(end);
         rest = behind;
@@ -249,7 +256,7 @@ pub(super) fn base(path: &str) -> String {
 }
 
 /// Go's `path.Dir`.
-pub(super) fn folder(path: &str) -> String {
+pub(super) fn parent_directory(path: &str) -> String {
     clean(path.rfind('/').map_or("", |end| &path[..=end]))
 }
 
@@ -303,8 +310,9 @@ mod tests {
             ("abc_123_def", "abc_123_def"),
             ("", ""),
         ] {
-            assert_eq!(connected(from, '_'), expected, "{from}");
+            assert_eq!(join_words(from, '_'), expected, "{from}");
         }
+
         for (from, expected) in [
             ("http_server", "HttpServer"),
             ("_camel_case", "_CamelCase"),
@@ -345,7 +353,7 @@ mod tests {
             assert_eq!(
                 (
                     base(path).as_str(),
-                    folder(path).as_str(),
+                    parent_directory(path).as_str(),
                     clean(path).as_str()
                 ),
                 (base_of, folder_of, cleaned),

@@ -17,18 +17,18 @@ use serde_json::{Value as Json, json};
 use super::schema::SignalTable;
 use crate::{
     item::{ItemContext, OtlpItem},
-    point::{MetricHeader, message},
+    point::{MetricHeader, decode_point},
     records::EncodeError,
     value::{
-        JsonMap, float, hex_id, rfc3339, span_duration, span_kind, span_status, text, to_json,
-        to_map,
+        JsonMap, float_to_json, format_rfc3339, hex_id, span_duration, span_kind, span_status,
+        to_json, to_map, to_text,
     },
 };
 
 /// The end of `DateTime` in 2106. A time that overflows its column fails the whole insert.
 const TIME_MAX: u64 = u32::MAX as u64 * 1_000_000_000;
 
-pub(super) fn encode(
+pub(super) fn encode_row(
     context: &ItemContext<'_>,
     item: OtlpItem<'_>,
 ) -> Result<(SignalTable, Json), EncodeError> {
@@ -40,24 +40,25 @@ pub(super) fn encode(
             row["MetricName"] = metric.name.into();
             row["MetricDescription"] = metric.description.into();
             row["MetricUnit"] = metric.unit.into();
-            row["TimeUnix"] = time(context.time(point.time_unix_nano()));
-            row["StartTimeUnix"] = time(point.start_time_unix_nano());
+            row["TimeUnix"] = format_time(context.time(point.time_unix_nano()));
+            row["StartTimeUnix"] = format_time(point.start_time_unix_nano());
             row["Flags"] = point.flags().into();
             row["ScopeDroppedAttrCount"] = context.scope.dropped_attributes_count.into();
             (table, row)
         }
     };
+
     row["ServiceName"] = context
         .resource
         .get("service.name")
-        .map(text)
+        .map(to_text)
         .unwrap_or_default()
         .into();
-    row["ResourceAttributes"] = strings(&context.resource);
+    row["ResourceAttributes"] = string_map(&context.resource);
     row["ScopeName"] = context.scope.name.as_str().into();
     row["ScopeVersion"] = context.scope.version.as_str().into();
     if table != SignalTable::Traces {
-        row["ScopeAttributes"] = strings(&context.scope_attributes);
+        row["ScopeAttributes"] = string_map(&context.scope_attributes);
         row["ResourceSchemaUrl"] = context.resource_schema_url.into();
         row["ScopeSchemaUrl"] = context.scope_schema_url.into();
     }
@@ -66,39 +67,39 @@ pub(super) fn encode(
 
 fn log_row(context: &ItemContext<'_>, record: &LogRecord) -> Json {
     json!({
-        "Timestamp": time(context.log_time(record)),
+        "Timestamp": format_time(context.log_time(record)),
         "TraceId": hex_id(&record.trace_id),
         "SpanId": hex_id(&record.span_id),
         "TraceFlags": record.flags & 0xff,
         "SeverityText": record.severity_text,
         "SeverityNumber": u8::try_from(record.severity_number).unwrap_or(0),
-        "Body": text(&to_json(record.body.as_ref())),
+        "Body": to_text(&to_json(record.body.as_ref())),
         "EventName": record.event_name,
-        "LogAttributes": attributes(&record.attributes),
+        "LogAttributes": attribute_map(&record.attributes),
     })
 }
 
 fn span_row(context: &ItemContext<'_>, span: &Span) -> Json {
     let (code, message) = span_status(span);
     json!({
-        "Timestamp": time(context.time(span.start_time_unix_nano)),
+        "Timestamp": format_time(context.time(span.start_time_unix_nano)),
         "TraceId": hex_id(&span.trace_id),
         "SpanId": hex_id(&span.span_id),
         "ParentSpanId": hex_id(&span.parent_span_id),
         "TraceState": span.trace_state,
         "SpanName": span.name,
         "SpanKind": span_kind(span),
-        "SpanAttributes": attributes(&span.attributes),
+        "SpanAttributes": attribute_map(&span.attributes),
         "Duration": span_duration(span),
         "StatusCode": code,
         "StatusMessage": message,
-        "Events.Timestamp": column(&span.events, |it| time(it.time_unix_nano)),
-        "Events.Name": column(&span.events, |it| it.name.clone()),
-        "Events.Attributes": column(&span.events, |it| attributes(&it.attributes)),
-        "Links.TraceId": column(&span.links, |it| hex_id(&it.trace_id)),
-        "Links.SpanId": column(&span.links, |it| hex_id(&it.span_id)),
-        "Links.TraceState": column(&span.links, |it| it.trace_state.clone()),
-        "Links.Attributes": column(&span.links, |it| attributes(&it.attributes)),
+        "Events.Timestamp": to_column(&span.events, |it| format_time(it.time_unix_nano)),
+        "Events.Name": to_column(&span.events, |it| it.name.clone()),
+        "Events.Attributes": to_column(&span.events, |it| attribute_map(&it.attributes)),
+        "Links.TraceId": to_column(&span.links, |it| hex_id(&it.trace_id)),
+        "Links.SpanId": to_column(&span.links, |it| hex_id(&it.span_id)),
+        "Links.TraceState": to_column(&span.links, |it| it.trace_state.clone()),
+        "Links.Attributes": to_column(&span.links, |it| attribute_map(&it.attributes)),
     })
 }
 
@@ -110,15 +111,16 @@ fn point_row(
         row["AggregationTemporality"] = metric.temporality.into();
         row["Count"] = count.into();
         for (name, value) in ["Sum", "Min", "Max"].into_iter().zip(statistics) {
-            row[name] = float(value.unwrap_or_default());
+            row[name] = float_to_json(value.unwrap_or_default());
         }
         row
     };
+
     Ok(match encoded.kind() {
         kind @ (MetricKind::Gauge | MetricKind::Sum) => {
-            let point: NumberDataPoint = message(encoded)?;
+            let point: NumberDataPoint = decode_point(encoded)?;
             let mut row = with_exemplars(&point.attributes, &point.exemplars);
-            row["Value"] = float(encoded.number().unwrap_or_default());
+            row["Value"] = float_to_json(encoded.number().unwrap_or_default());
             if matches!(kind, MetricKind::Gauge) {
                 return Ok((SignalTable::Gauge, row));
             }
@@ -127,9 +129,9 @@ fn point_row(
             (SignalTable::Sum, row)
         }
         MetricKind::Histogram => {
-            let point: HistogramDataPoint = message(encoded)?;
+            let point: HistogramDataPoint = decode_point(encoded)?;
             let mut row = with_exemplars(&point.attributes, &point.exemplars);
-            row["ExplicitBounds"] = column(&point.explicit_bounds, |it| float(*it));
+            row["ExplicitBounds"] = to_column(&point.explicit_bounds, |it| float_to_json(*it));
             row["BucketCounts"] = point.bucket_counts.into();
             (
                 SignalTable::Histogram,
@@ -137,7 +139,7 @@ fn point_row(
             )
         }
         MetricKind::ExponentialHistogram => {
-            let point: ExponentialHistogramDataPoint = message(encoded)?;
+            let point: ExponentialHistogramDataPoint = decode_point(encoded)?;
             let mut row = with_exemplars(&point.attributes, &point.exemplars);
             row["Scale"] = point.scale.into();
             row["ZeroCount"] = point.zero_count.into();
@@ -152,13 +154,13 @@ fn point_row(
             )
         }
         MetricKind::Summary => {
-            let point: SummaryDataPoint = message(encoded)?;
+            let point: SummaryDataPoint = decode_point(encoded)?;
             let row = json!({
-                "Attributes": attributes(&point.attributes),
+                "Attributes": attribute_map(&point.attributes),
                 "Count": point.count,
-                "Sum": float(point.sum),
-                "ValueAtQuantiles.Quantile": column(&point.quantile_values, |it| float(it.quantile)),
-                "ValueAtQuantiles.Value": column(&point.quantile_values, |it| float(it.value)),
+                "Sum": float_to_json(point.sum),
+                "ValueAtQuantiles.Quantile": to_column(&point.quantile_values, |it| float_to_json(it.quantile)),
+                "ValueAtQuantiles.Value": to_column(&point.quantile_values, |it| float_to_json(it.value)),
             });
             (SignalTable::Summary, row)
         }
@@ -167,21 +169,21 @@ fn point_row(
 
 fn with_exemplars(pairs: &[KeyValue], exemplars: &[Exemplar]) -> Json {
     let value = |exemplar: &Exemplar| match exemplar.value {
-        Some(exemplar::Value::AsDouble(number)) => float(number),
+        Some(exemplar::Value::AsDouble(number)) => float_to_json(number),
         Some(exemplar::Value::AsInt(number)) => number.into(),
-        None => float(0.0),
+        None => float_to_json(0.0),
     };
     json!({
-        "Attributes": attributes(pairs),
-        "Exemplars.FilteredAttributes": column(exemplars, |it| attributes(&it.filtered_attributes)),
-        "Exemplars.TimeUnix": column(exemplars, |it| time(it.time_unix_nano)),
-        "Exemplars.Value": column(exemplars, value),
-        "Exemplars.SpanId": column(exemplars, |it| hex_id(&it.span_id)),
-        "Exemplars.TraceId": column(exemplars, |it| hex_id(&it.trace_id)),
+        "Attributes": attribute_map(pairs),
+        "Exemplars.FilteredAttributes": to_column(exemplars, |it| attribute_map(&it.filtered_attributes)),
+        "Exemplars.TimeUnix": to_column(exemplars, |it| format_time(it.time_unix_nano)),
+        "Exemplars.Value": to_column(exemplars, value),
+        "Exemplars.SpanId": to_column(exemplars, |it| hex_id(&it.span_id)),
+        "Exemplars.TraceId": to_column(exemplars, |it| hex_id(&it.trace_id)),
     })
 }
 
-fn column<T, V: Into<Json>>(elements: &[T], value: impl Fn(&T) -> V) -> Json {
+fn to_column<T, V: Into<Json>>(elements: &[T], value: impl Fn(&T) -> V) -> Json {
     Json::Array(
         elements
             .iter()
@@ -190,19 +192,19 @@ fn column<T, V: Into<Json>>(elements: &[T], value: impl Fn(&T) -> V) -> Json {
     )
 }
 
-fn time(nanoseconds: u64) -> Json {
-    rfc3339(nanoseconds.min(TIME_MAX)).into()
+fn format_time(nanoseconds: u64) -> Json {
+    format_rfc3339(nanoseconds.min(TIME_MAX)).into()
 }
 
-fn attributes(pairs: &[KeyValue]) -> Json {
-    strings(&to_map(pairs))
+fn attribute_map(pairs: &[KeyValue]) -> Json {
+    string_map(&to_map(pairs))
 }
 
 /// The keys are sorted, because ClickHouse compares maps in their stored order.
-fn strings(map: &JsonMap) -> Json {
+fn string_map(map: &JsonMap) -> Json {
     let mut strings: JsonMap = map
         .iter()
-        .map(|(key, value)| (key.clone(), Json::from(text(value))))
+        .map(|(key, value)| (key.clone(), Json::from(to_text(value))))
         .collect();
     strings.sort_keys();
     strings.into()

@@ -205,16 +205,17 @@ impl SchemaArguments {
         };
         format!(
             "{}.{}",
-            identifier(&self.database),
-            identifier(&(name + suffix))
+            quote_identifier(&self.database),
+            quote_identifier(&(name + suffix))
         )
     }
 
     /// The statements that create a table unless it exists.
     pub(super) fn creation(&self, table: SignalTable) -> Vec<String> {
-        let (name, mut statements) = (self.name(table, ""), Vec::new());
+        let name = self.name(table, "");
+        let mut statements = Vec::new();
         if self.database != "default" {
-            statements.push(self.create("DATABASE", &identifier(&self.database)));
+            statements.push(self.create("DATABASE", &quote_identifier(&self.database)));
         }
         let (key, time) = match table {
             SignalTable::Logs => ("ServiceName", "Timestamp"),
@@ -245,13 +246,14 @@ impl SchemaArguments {
             "" => format!("CREATE {kind} IF NOT EXISTS {name}"),
             cluster => format!(
                 "CREATE {kind} IF NOT EXISTS {name} ON CLUSTER {}",
-                identifier(cluster)
+                quote_identifier(cluster)
             ),
         }
     }
 
     fn create_table(&self, name: &str, columns: &str, key: &str, time: &str) -> String {
-        let (create, engine) = (self.create("TABLE", name), &self.table_engine);
+        let create = self.create("TABLE", name);
+        let engine = &self.table_engine;
         let ttl = match self.ttl.as_secs() {
             0 => String::new(),
             seconds => format!(" TTL toDateTime({time}) + INTERVAL {seconds} SECOND"),
@@ -266,6 +268,6 @@ impl SchemaArguments {
     }
 }
 
-fn identifier(name: &str) -> String {
+fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('\\', "\\\\").replace('`', "\\`"))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use otelcol_shared::text::{hex, time, typed};
+use otelcol_shared::text::{format_id, format_time, format_typed};
 use protos::{
     Signal,
     otlp::{
@@ -14,15 +14,15 @@ use protos::{
     },
 };
 
-use super::metrics::metric;
+use super::metrics::write_metric;
 
 /// Formats a request.
-pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
+pub(super) fn format_request(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
     let mut text = String::new();
     match signal {
-        Signal::Logs => logs(&mut text, &ExportLogsServiceRequest::decode(body)?),
-        Signal::Metrics => metrics(&mut text, &ExportMetricsServiceRequest::decode(body)?),
-        Signal::Traces => traces(&mut text, &ExportTraceServiceRequest::decode(body)?),
+        Signal::Logs => write_logs(&mut text, &ExportLogsServiceRequest::decode(body)?),
+        Signal::Metrics => write_metrics(&mut text, &ExportMetricsServiceRequest::decode(body)?),
+        Signal::Traces => write_traces(&mut text, &ExportTraceServiceRequest::decode(body)?),
     }
     Ok(text)
 }
@@ -33,13 +33,13 @@ macro_rules! line {
 }
 pub(super) use line;
 
-fn logs(text: &mut String, request: &ExportLogsServiceRequest) {
+fn write_logs(text: &mut String, request: &ExportLogsServiceRequest) {
     for (number, logs) in request.resource_logs.iter().enumerate() {
         line!(text, "ResourceLog #{number}");
-        resource(text, &logs.schema_url, logs.resource.as_ref());
+        write_resource(text, &logs.schema_url, logs.resource.as_ref());
         for (number, part) in logs.scope_logs.iter().enumerate() {
             line!(text, "ScopeLogs #{number}");
-            scope(text, "ScopeLogs", &part.schema_url, part.scope.as_ref());
+            write_scope(text, "ScopeLogs", &part.schema_url, part.scope.as_ref());
             for (number, record) in part.log_records.iter().enumerate() {
                 line!(text, "LogRecord #{number}");
                 log_record(text, record);
@@ -52,24 +52,24 @@ fn log_record(text: &mut String, record: &LogRecord) {
     line!(
         text,
         "ObservedTimestamp: {}",
-        time(record.observed_time_unix_nano)
+        format_time(record.observed_time_unix_nano)
     );
-    line!(text, "Timestamp: {}", time(record.time_unix_nano));
+    line!(text, "Timestamp: {}", format_time(record.time_unix_nano));
     line!(text, "SeverityText: {}", record.severity_text);
     let number = record.severity_number;
-    line!(text, "SeverityNumber: {}({number})", severity(number));
+    line!(text, "SeverityNumber: {}({number})", severity_name(number));
     if !record.event_name.is_empty() {
         line!(text, "EventName: {}", record.event_name);
     }
-    line!(text, "Body: {}", typed(record.body.as_ref()));
-    attributes(text, "Attributes", &record.attributes);
-    line!(text, "Trace ID: {}", hex(&record.trace_id));
-    line!(text, "Span ID: {}", hex(&record.span_id));
+    line!(text, "Body: {}", format_typed(record.body.as_ref()));
+    write_attributes(text, "Attributes", &record.attributes);
+    line!(text, "Trace ID: {}", format_id(&record.trace_id));
+    line!(text, "Span ID: {}", format_id(&record.span_id));
     line!(text, "Flags: {}", record.flags);
 }
 
 /// Names a severity number. Each of the six levels spans four numbers.
-fn severity(number: i32) -> String {
+fn severity_name(number: i32) -> String {
     const WORDS: [&str; 6] = ["Trace", "Debug", "Info", "Warn", "Error", "Fatal"];
     match usize::try_from(number - 1)
         .ok()
@@ -82,31 +82,31 @@ fn severity(number: i32) -> String {
     }
 }
 
-fn traces(text: &mut String, request: &ExportTraceServiceRequest) {
+fn write_traces(text: &mut String, request: &ExportTraceServiceRequest) {
     for (number, spans) in request.resource_spans.iter().enumerate() {
         line!(text, "ResourceSpans #{number}");
-        resource(text, &spans.schema_url, spans.resource.as_ref());
+        write_resource(text, &spans.schema_url, spans.resource.as_ref());
         for (number, part) in spans.scope_spans.iter().enumerate() {
             line!(text, "ScopeSpans #{number}");
-            scope(text, "ScopeSpans", &part.schema_url, part.scope.as_ref());
+            write_scope(text, "ScopeSpans", &part.schema_url, part.scope.as_ref());
             for (number, one) in part.spans.iter().enumerate() {
                 line!(text, "Span #{number}");
-                span(text, one);
+                write_span(text, one);
             }
         }
     }
 }
 
-fn span(text: &mut String, span: &Span) {
+fn write_span(text: &mut String, span: &Span) {
     let status = span.status.clone().unwrap_or_default();
     for (name, value) in [
-        ("Trace ID", hex(&span.trace_id)),
-        ("Parent ID", hex(&span.parent_span_id)),
-        ("ID", hex(&span.span_id)),
+        ("Trace ID", format_id(&span.trace_id)),
+        ("Parent ID", format_id(&span.parent_span_id)),
+        ("ID", format_id(&span.span_id)),
         ("Name", span.name.clone()),
         (
             "Kind",
-            word(
+            enum_name(
                 &[
                     "Unspecified",
                     "Internal",
@@ -119,67 +119,75 @@ fn span(text: &mut String, span: &Span) {
             ),
         ),
         ("TraceState", span.trace_state.clone()),
-        ("Start time", time(span.start_time_unix_nano)),
-        ("End time", time(span.end_time_unix_nano)),
-        ("Status code", word(&["Unset", "Ok", "Error"], status.code)),
+        ("Start time", format_time(span.start_time_unix_nano)),
+        ("End time", format_time(span.end_time_unix_nano)),
+        (
+            "Status code",
+            enum_name(&["Unset", "Ok", "Error"], status.code),
+        ),
         ("Status message", status.message),
     ] {
         if name != "TraceState" || !value.is_empty() {
             line!(text, "    {name:15}: {value}");
         }
     }
-    attributes(text, "Attributes", &span.attributes);
+
+    write_attributes(text, "Attributes", &span.attributes);
     if !span.events.is_empty() {
         line!(text, "Events:");
         span.events
             .iter()
             .enumerate()
-            .for_each(|(number, one)| event(text, number, one));
+            .for_each(|(number, one)| write_event(text, number, one));
     }
     if !span.links.is_empty() {
         line!(text, "Links:");
         span.links
             .iter()
             .enumerate()
-            .for_each(|(number, one)| link(text, number, one));
+            .for_each(|(number, one)| write_link(text, number, one));
     }
 }
 
-fn event(text: &mut String, number: usize, event: &span::Event) {
+fn write_event(text: &mut String, number: usize, event: &span::Event) {
     line!(text, "SpanEvent #{number}");
     line!(text, "     -> Name: {}", event.name);
-    line!(text, "     -> Timestamp: {}", time(event.time_unix_nano));
+    line!(
+        text,
+        "     -> Timestamp: {}",
+        format_time(event.time_unix_nano)
+    );
     line!(
         text,
         "     -> DroppedAttributesCount: {}",
         event.dropped_attributes_count
     );
-    nested(text, "Attributes", &event.attributes);
+    write_nested(text, "Attributes", &event.attributes);
 }
 
-fn link(text: &mut String, number: usize, link: &span::Link) {
+fn write_link(text: &mut String, number: usize, link: &span::Link) {
     line!(text, "SpanLink #{number}");
-    line!(text, "     -> Trace ID: {}", hex(&link.trace_id));
-    line!(text, "     -> ID: {}", hex(&link.span_id));
+    line!(text, "     -> Trace ID: {}", format_id(&link.trace_id));
+    line!(text, "     -> ID: {}", format_id(&link.span_id));
     line!(text, "     -> TraceState: {}", link.trace_state);
     line!(
         text,
         "     -> DroppedAttributesCount: {}",
         link.dropped_attributes_count
     );
-    nested(text, "Attributes", &link.attributes);
+    write_nested(text, "Attributes", &link.attributes);
 }
 
-fn metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
+fn write_metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
     for (number, metrics) in request.resource_metrics.iter().enumerate() {
         line!(text, "ResourceMetrics #{number}");
-        resource(text, &metrics.schema_url, metrics.resource.as_ref());
+        write_resource(text, &metrics.schema_url, metrics.resource.as_ref());
         for (number, part) in metrics.scope_metrics.iter().enumerate() {
             line!(text, "ScopeMetrics #{number}");
-            scope(text, "ScopeMetrics", &part.schema_url, part.scope.as_ref());
+            write_scope(text, "ScopeMetrics", &part.schema_url, part.scope.as_ref());
             for (number, one) in part.metrics.iter().enumerate() {
                 line!(text, "Metric #{number}");
-                metric(text, one);
+                write_metric(text, one);
             }
         }
     }
@@ -188,21 +196,26 @@ fn metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
 // === Shared by all signals ===
 
 /// Names an enum value, falling back to its number.
-pub(super) fn word(words: &[&str], number: i32) -> String {
+pub(super) fn enum_name(words: &[&str], number: i32) -> String {
     let word = usize::try_from(number)
         .ok()
         .and_then(|index| words.get(index));
     word.map_or_else(|| number.to_string(), |word| (*word).to_owned())
 }
 
-fn resource(text: &mut String, schema_url: &str, resource: Option<&Resource>) {
+fn write_resource(text: &mut String, schema_url: &str, resource: Option<&Resource>) {
     line!(text, "Resource SchemaURL: {schema_url}");
     if let Some(resource) = resource {
-        attributes(text, "Resource attributes", &resource.attributes);
+        write_attributes(text, "Resource attributes", &resource.attributes);
     }
 }
 
-fn scope(text: &mut String, kind: &str, schema_url: &str, scope: Option<&InstrumentationScope>) {
+fn write_scope(
+    text: &mut String,
+    kind: &str,
+    schema_url: &str,
+    scope: Option<&InstrumentationScope>,
+) {
     line!(text, "{kind} SchemaURL: {schema_url}");
     let scope = scope.cloned().unwrap_or_default();
     line!(
@@ -211,21 +224,26 @@ fn scope(text: &mut String, kind: &str, schema_url: &str, scope: Option<&Instrum
         scope.name,
         scope.version
     );
-    attributes(text, "InstrumentationScope attributes", &scope.attributes);
+    write_attributes(text, "InstrumentationScope attributes", &scope.attributes);
 }
 
 /// Writes a list of attributes, unless it is empty.
-pub(super) fn attributes(text: &mut String, title: &str, attributes: &[KeyValue]) {
+pub(super) fn write_attributes(text: &mut String, title: &str, attributes: &[KeyValue]) {
     if !attributes.is_empty() {
         line!(text, "{title}:");
     }
     for pair in attributes {
-        line!(text, "     -> {}: {}", pair.key, typed(pair.value.as_ref()));
+        line!(
+            text,
+            "     -> {}: {}",
+            pair.key,
+            format_typed(pair.value.as_ref())
+        );
     }
 }
 
 /// Writes an indented list of attributes.
-pub(super) fn nested(text: &mut String, title: &str, attributes: &[KeyValue]) {
+pub(super) fn write_nested(text: &mut String, title: &str, attributes: &[KeyValue]) {
     if !attributes.is_empty() {
         line!(text, "     -> {title}::");
     }
@@ -234,7 +252,7 @@ pub(super) fn nested(text: &mut String, title: &str, attributes: &[KeyValue]) {
             text,
             "          -> {}: {}",
             pair.key,
-            typed(pair.value.as_ref())
+            format_typed(pair.value.as_ref())
         );
     }
 }
@@ -248,7 +266,7 @@ mod tests {
 
     use super::*;
 
-    fn pairs() -> Vec<KeyValue> {
+    fn sample_attributes() -> Vec<KeyValue> {
         vec![KeyValue {
             key: "peer".to_owned(),
             value: Some(AnyValue {
@@ -266,10 +284,10 @@ mod tests {
             name: "pay".to_owned(),
             kind: 2,
             start_time_unix_nano: 1,
-            attributes: pairs(),
+            attributes: sample_attributes(),
             events: vec![span::Event {
                 name: "tick".to_owned(),
-                attributes: pairs(),
+                attributes: sample_attributes(),
                 ..span::Event::default()
             }],
             status: Some(Status {
@@ -278,10 +296,11 @@ mod tests {
             }),
             ..Span::default()
         };
+
         let request = ExportTraceServiceRequest {
             resource_spans: vec![ResourceSpans {
                 resource: Some(Resource {
-                    attributes: pairs(),
+                    attributes: sample_attributes(),
                     ..Resource::default()
                 }),
                 scope_spans: vec![ScopeSpans {
@@ -291,6 +310,7 @@ mod tests {
                 schema_url: "s".to_owned(),
             }],
         };
+
         let expected = "\
 ResourceSpans #0
 Resource SchemaURL: s
@@ -320,7 +340,7 @@ SpanEvent #0
           -> peer: Str(a b)
 ";
         assert_eq!(
-            text(Signal::Traces, &request.encode_to_vec()).unwrap(),
+            format_request(Signal::Traces, &request.encode_to_vec()).unwrap(),
             expected
         );
     }
@@ -336,8 +356,8 @@ SpanEvent #0
             (25, ""),
         ];
         for (number, word) in table {
-            assert_eq!(severity(number), word);
+            assert_eq!(severity_name(number), word);
         }
-        assert_eq!(severity(i32::MIN + 1), "");
+        assert_eq!(severity_name(i32::MIN + 1), "");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use otelcol_shared::text::{hex, time};
+use otelcol_shared::text::{format_id, format_time};
 use protos::otlp::{
     common::v1::KeyValue,
     metrics::v1::{
@@ -12,15 +12,16 @@ use protos::otlp::{
     },
 };
 
-use super::detailed::{attributes, line, nested, word};
+use super::detailed::{enum_name, line, write_attributes, write_nested};
 
 /// Writes a metric and its data points.
-pub(super) fn metric(text: &mut String, metric: &Metric) {
+pub(super) fn write_metric(text: &mut String, metric: &Metric) {
     line!(text, "Descriptor:");
     line!(text, "     -> Name: {}", metric.name);
     line!(text, "     -> Description: {}", metric.description);
     line!(text, "     -> Unit: {}", metric.unit);
-    nested(text, "Metadata", &metric.metadata);
+    write_nested(text, "Metadata", &metric.metadata);
+
     let kind = match metric.data {
         Some(Data::Gauge(_)) => "Gauge",
         Some(Data::Sum(_)) => "Sum",
@@ -30,46 +31,54 @@ pub(super) fn metric(text: &mut String, metric: &Metric) {
         None => "Empty",
     };
     line!(text, "     -> DataType: {kind}");
+
     match &metric.data {
-        Some(Data::Gauge(gauge)) => each(text, "Number", &gauge.data_points, number),
+        Some(Data::Gauge(gauge)) => write_points(text, "Number", &gauge.data_points, write_number),
         Some(Data::Sum(sum)) => {
             line!(text, "     -> IsMonotonic: {}", sum.is_monotonic);
-            temporality(text, sum.aggregation_temporality);
-            each(text, "Number", &sum.data_points, number);
+            write_temporality(text, sum.aggregation_temporality);
+            write_points(text, "Number", &sum.data_points, write_number);
         }
         Some(Data::Histogram(data)) => {
-            temporality(text, data.aggregation_temporality);
-            each(text, "Histogram", &data.data_points, histogram);
+            write_temporality(text, data.aggregation_temporality);
+            write_points(text, "Histogram", &data.data_points, write_histogram);
         }
         Some(Data::ExponentialHistogram(data)) => {
-            temporality(text, data.aggregation_temporality);
-            each(text, "ExponentialHistogram", &data.data_points, exponential);
+            write_temporality(text, data.aggregation_temporality);
+            write_points(
+                text,
+                "ExponentialHistogram",
+                &data.data_points,
+                write_exponential,
+            );
         }
-        Some(Data::Summary(data)) => each(text, "Summary", &data.data_points, summary),
+        Some(Data::Summary(data)) => {
+            write_points(text, "Summary", &data.data_points, write_summary)
+        }
         None => {}
     }
 }
 
-fn temporality(text: &mut String, number: i32) {
-    let word = word(&["Unspecified", "Delta", "Cumulative"], number);
+fn write_temporality(text: &mut String, number: i32) {
+    let word = enum_name(&["Unspecified", "Delta", "Cumulative"], number);
     line!(text, "     -> AggregationTemporality: {word}");
 }
 
-fn each<T>(text: &mut String, kind: &str, points: &[T], write: fn(&mut String, &T)) {
+fn write_points<T>(text: &mut String, kind: &str, points: &[T], write: fn(&mut String, &T)) {
     for (number, point) in points.iter().enumerate() {
         line!(text, "{kind}DataPoints #{number}");
         write(text, point);
     }
 }
 
-fn head(text: &mut String, pairs: &[KeyValue], start: u64, end: u64) {
-    attributes(text, "Data point attributes", pairs);
-    line!(text, "StartTimestamp: {}", time(start));
-    line!(text, "Timestamp: {}", time(end));
+fn write_point_header(text: &mut String, pairs: &[KeyValue], start: u64, end: u64) {
+    write_attributes(text, "Data point attributes", pairs);
+    line!(text, "StartTimestamp: {}", format_time(start));
+    line!(text, "Timestamp: {}", format_time(end));
 }
 
-fn number(text: &mut String, point: &NumberDataPoint) {
-    head(
+fn write_number(text: &mut String, point: &NumberDataPoint) {
+    write_point_header(
         text,
         &point.attributes,
         point.start_time_unix_nano,
@@ -80,10 +89,10 @@ fn number(text: &mut String, point: &NumberDataPoint) {
         Some(number_data_point::Value::AsDouble(value)) => line!(text, "Value: {value:.6}"),
         None => line!(text, "Value: "),
     }
-    exemplars(text, &point.exemplars);
+    write_exemplars(text, &point.exemplars);
 }
 
-fn range(text: &mut String, count: u64, values: [Option<f64>; 3]) {
+fn write_statistics(text: &mut String, count: u64, values: [Option<f64>; 3]) {
     line!(text, "Count: {count}");
     for (name, value) in ["Sum", "Min", "Max"].into_iter().zip(values) {
         if let Some(value) = value {
@@ -92,31 +101,32 @@ fn range(text: &mut String, count: u64, values: [Option<f64>; 3]) {
     }
 }
 
-fn histogram(text: &mut String, point: &HistogramDataPoint) {
-    head(
+fn write_histogram(text: &mut String, point: &HistogramDataPoint) {
+    write_point_header(
         text,
         &point.attributes,
         point.start_time_unix_nano,
         point.time_unix_nano,
     );
-    range(text, point.count, [point.sum, point.min, point.max]);
+    write_statistics(text, point.count, [point.sum, point.min, point.max]);
     for (number, bound) in point.explicit_bounds.iter().enumerate() {
         line!(text, "ExplicitBounds #{number}: {bound:.6}");
     }
     for (number, count) in point.bucket_counts.iter().enumerate() {
         line!(text, "Buckets #{number}, Count: {count}");
     }
-    exemplars(text, &point.exemplars);
+    write_exemplars(text, &point.exemplars);
 }
 
-fn exponential(text: &mut String, point: &ExponentialHistogramDataPoint) {
-    head(
+fn write_exponential(text: &mut String, point: &ExponentialHistogramDataPoint) {
+    write_point_header(
         text,
         &point.attributes,
         point.start_time_unix_nano,
         point.time_unix_nano,
     );
-    range(text, point.count, [point.sum, point.min, point.max]);
+    write_statistics(text, point.count, [point.sum, point.min, point.max]);
+
     // Bucket i of scale s is (b^i, b^(i+1)] with b = 2^(2^-s).
     let factor = 2_f64.powi(-point.scale) * std::f64::consts::LN_2;
     let bounds = |buckets: &Buckets, index: usize| {
@@ -138,11 +148,12 @@ fn exponential(text: &mut String, point: &ExponentialHistogramDataPoint) {
             line!(text, "Bucket ({near:.6}, {far:.6}], Count: {count}");
         }
     }
-    exemplars(text, &point.exemplars);
+
+    write_exemplars(text, &point.exemplars);
 }
 
-fn summary(text: &mut String, point: &SummaryDataPoint) {
-    head(
+fn write_summary(text: &mut String, point: &SummaryDataPoint) {
+    write_point_header(
         text,
         &point.attributes,
         point.start_time_unix_nano,
@@ -151,7 +162,8 @@ fn summary(text: &mut String, point: &SummaryDataPoint) {
     line!(text, "Count: {}", point.count);
     line!(text, "Sum: {:.6}", point.sum);
     for (number, at) in point.quantile_values.iter().enumerate() {
-        let (quantile, value) = (at.quantile, at.value);
+        let quantile = at.quantile;
+        let value = at.value;
         line!(
             text,
             "QuantileValue #{number}: Quantile {quantile:.6}, Value {value:.6}"
@@ -159,21 +171,25 @@ fn summary(text: &mut String, point: &SummaryDataPoint) {
     }
 }
 
-fn exemplars(text: &mut String, exemplars: &[Exemplar]) {
+fn write_exemplars(text: &mut String, exemplars: &[Exemplar]) {
     if !exemplars.is_empty() {
         line!(text, "Exemplars:");
     }
     for (number, exemplar) in exemplars.iter().enumerate() {
         line!(text, "Exemplar #{number}");
-        line!(text, "     -> Trace ID: {}", hex(&exemplar.trace_id));
-        line!(text, "     -> Span ID: {}", hex(&exemplar.span_id));
-        line!(text, "     -> Timestamp: {}", time(exemplar.time_unix_nano));
+        line!(text, "     -> Trace ID: {}", format_id(&exemplar.trace_id));
+        line!(text, "     -> Span ID: {}", format_id(&exemplar.span_id));
+        line!(
+            text,
+            "     -> Timestamp: {}",
+            format_time(exemplar.time_unix_nano)
+        );
         match exemplar.value {
             Some(exemplar::Value::AsInt(value)) => line!(text, "     -> Value: {value}"),
             Some(exemplar::Value::AsDouble(value)) => line!(text, "     -> Value: {value:.6}"),
             None => {}
         }
-        nested(text, "FilteredAttributes", &exemplar.filtered_attributes);
+        write_nested(text, "FilteredAttributes", &exemplar.filtered_attributes);
     }
 }
 
@@ -183,9 +199,9 @@ mod tests {
 
     use super::*;
 
-    fn shown(data: Data) -> String {
+    fn format_data(data: Data) -> String {
         let mut text = String::new();
-        metric(
+        write_metric(
             &mut text,
             &Metric {
                 data: Some(data),
@@ -210,7 +226,7 @@ mod tests {
             aggregation_temporality: 2,
             is_monotonic: true,
         };
-        let text = shown(Data::Sum(sum));
+        let text = format_data(Data::Sum(sum));
         for line in [
             "     -> DataType: Sum\n     -> IsMonotonic: true\n",
             "     -> AggregationTemporality: Cumulative\nNumberDataPoints #0\n",
@@ -239,7 +255,7 @@ mod tests {
             data_points: vec![point],
             aggregation_temporality: 1,
         };
-        let text = shown(Data::ExponentialHistogram(data));
+        let text = format_data(Data::ExponentialHistogram(data));
         let expected = "\
 Bucket [-8.000000, -4.000000), Count: 6
 Bucket [-4.000000, -2.000000), Count: 5

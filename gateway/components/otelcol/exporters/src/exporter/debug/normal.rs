@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use otelcol_shared::text::{hex, pairs, plain};
+use otelcol_shared::text::{format_id, format_pairs, format_plain};
 use protos::{
     Signal,
     otlp::{
@@ -14,12 +14,12 @@ use protos::{
 };
 
 /// Formats a request.
-pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
+pub(super) fn format_request(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
     let mut text = String::new();
     match signal {
-        Signal::Logs => logs(&mut text, &ExportLogsServiceRequest::decode(body)?),
-        Signal::Metrics => metrics(&mut text, &ExportMetricsServiceRequest::decode(body)?),
-        Signal::Traces => traces(&mut text, &ExportTraceServiceRequest::decode(body)?),
+        Signal::Logs => write_logs(&mut text, &ExportLogsServiceRequest::decode(body)?),
+        Signal::Metrics => write_metrics(&mut text, &ExportMetricsServiceRequest::decode(body)?),
+        Signal::Traces => write_traces(&mut text, &ExportTraceServiceRequest::decode(body)?),
     }
     Ok(text)
 }
@@ -29,9 +29,9 @@ macro_rules! line {
     ($text:expr, $($words:tt)*) => {{ let _ = writeln!($text, $($words)*); }};
 }
 
-fn logs(text: &mut String, request: &ExportLogsServiceRequest) {
+fn write_logs(text: &mut String, request: &ExportLogsServiceRequest) {
     for (number, resource) in request.resource_logs.iter().enumerate() {
-        head(
+        write_resource(
             text,
             "ResourceLog",
             number,
@@ -50,17 +50,17 @@ fn logs(text: &mut String, request: &ExportLogsServiceRequest) {
                 line!(
                     text,
                     "{}{}",
-                    plain(record.body.as_ref()),
-                    pairs(&record.attributes)
+                    format_plain(record.body.as_ref()),
+                    format_pairs(&record.attributes)
                 );
             }
         }
     }
 }
 
-fn traces(text: &mut String, request: &ExportTraceServiceRequest) {
+fn write_traces(text: &mut String, request: &ExportTraceServiceRequest) {
     for (number, resource) in request.resource_spans.iter().enumerate() {
-        head(
+        write_resource(
             text,
             "ResourceTraces",
             number,
@@ -76,21 +76,22 @@ fn traces(text: &mut String, request: &ExportTraceServiceRequest) {
                 scope.scope.as_ref(),
             );
             for span in &scope.spans {
-                let (trace, id) = (hex(&span.trace_id), hex(&span.span_id));
+                let trace = format_id(&span.trace_id);
+                let id = format_id(&span.span_id);
                 line!(
                     text,
                     "{} {trace} {id}{}",
                     span.name,
-                    pairs(&span.attributes)
+                    format_pairs(&span.attributes)
                 );
             }
         }
     }
 }
 
-fn metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
+fn write_metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
     for (number, resource) in request.resource_metrics.iter().enumerate() {
-        head(
+        write_resource(
             text,
             "ResourceMetrics",
             number,
@@ -105,25 +106,29 @@ fn metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
                 &scope.schema_url,
                 scope.scope.as_ref(),
             );
-            scope.metrics.iter().for_each(|metric| points(text, metric));
+            scope
+                .metrics
+                .iter()
+                .for_each(|metric| write_points(text, metric));
         }
     }
 }
 
-fn points(text: &mut String, metric: &Metric) {
+fn write_points(text: &mut String, metric: &Metric) {
     let name = |attributes: &[KeyValue]| {
         format!(
             "{}{{{}}}",
             metric.name,
-            pairs(attributes).trim_start().replace(' ', ",")
+            format_pairs(attributes).trim_start().replace(' ', ",")
         )
     };
+
     match &metric.data {
-        Some(Data::Gauge(gauge)) => numbers(text, name, &gauge.data_points),
-        Some(Data::Sum(sum)) => numbers(text, name, &sum.data_points),
+        Some(Data::Gauge(gauge)) => write_numbers(text, name, &gauge.data_points),
+        Some(Data::Sum(sum)) => write_numbers(text, name, &sum.data_points),
         Some(Data::Histogram(histogram)) => {
             for point in &histogram.data_points {
-                let range = range(point.count, point.sum, point.min, point.max);
+                let range = format_statistics(point.count, point.sum, point.min, point.max);
                 let bounds = point.explicit_bounds.iter().map(f64::to_string);
                 let bounds = bounds.chain(["+Inf".to_owned()]);
                 let buckets: String = bounds
@@ -135,7 +140,7 @@ fn points(text: &mut String, metric: &Metric) {
         }
         Some(Data::ExponentialHistogram(histogram)) => {
             for point in &histogram.data_points {
-                let range = range(point.count, point.sum, point.min, point.max);
+                let range = format_statistics(point.count, point.sum, point.min, point.max);
                 line!(text, "{} {range}", name(&point.attributes));
             }
         }
@@ -149,7 +154,8 @@ fn points(text: &mut String, metric: &Metric) {
                     format!(" q{quantile}={value}")
                 };
                 let quantiles: String = point.quantile_values.iter().map(quantile).collect();
-                let (count, sum) = (point.count, point.sum);
+                let count = point.count;
+                let sum = point.sum;
                 line!(
                     text,
                     "{} count={count} sum={sum}{quantiles}",
@@ -161,7 +167,7 @@ fn points(text: &mut String, metric: &Metric) {
     }
 }
 
-fn numbers(
+fn write_numbers(
     text: &mut String,
     name: impl Fn(&[KeyValue]) -> String,
     points: &[protos::otlp::metrics::v1::NumberDataPoint],
@@ -176,7 +182,7 @@ fn numbers(
     }
 }
 
-fn range(count: u64, sum: Option<f64>, min: Option<f64>, max: Option<f64>) -> String {
+fn format_statistics(count: u64, sum: Option<f64>, min: Option<f64>, max: Option<f64>) -> String {
     let mut text = format!("count={count}");
     for (name, value) in [("sum", sum), ("min", min), ("max", max)] {
         if let Some(value) = value {
@@ -186,15 +192,16 @@ fn range(count: u64, sum: Option<f64>, min: Option<f64>, max: Option<f64>) -> St
     text
 }
 
-fn head(
+fn write_resource(
     text: &mut String,
     kind: &str,
     number: usize,
     schema_url: &str,
     resource: Option<&Resource>,
 ) {
-    let schema = schema(schema_url);
-    let attributes = resource.map_or_else(String::new, |resource| pairs(&resource.attributes));
+    let schema = format_schema(schema_url);
+    let attributes =
+        resource.map_or_else(String::new, |resource| format_pairs(&resource.attributes));
     line!(text, "{kind} #{number}{schema}{attributes}");
 }
 
@@ -205,20 +212,20 @@ fn scope_head(
     schema_url: &str,
     scope: Option<&InstrumentationScope>,
 ) {
-    let schema = schema(schema_url);
+    let schema = format_schema(schema_url);
     let scope = scope.map_or_else(String::new, |scope| {
         let version = if scope.version.is_empty() { "" } else { "@" };
         format!(
             " {}{version}{}{}",
             scope.name,
             scope.version,
-            pairs(&scope.attributes)
+            format_pairs(&scope.attributes)
         )
     });
     line!(text, "{kind} #{number}{schema}{scope}");
 }
 
-fn schema(url: &str) -> String {
+fn format_schema(url: &str) -> String {
     if url.is_empty() {
         String::new()
     } else {
@@ -258,6 +265,7 @@ mod tests {
             bucket_counts: vec![1, 2],
             ..HistogramDataPoint::default()
         };
+
         let metric = |name: &str, data| Metric {
             name: name.to_owned(),
             data: Some(data),
@@ -286,6 +294,7 @@ mod tests {
             ],
             schema_url: String::new(),
         };
+
         let resource = Resource {
             attributes,
             ..Resource::default()
@@ -298,7 +307,7 @@ mod tests {
             }],
         };
         assert_eq!(
-            text(Signal::Metrics, &request.encode_to_vec()).unwrap(),
+            format_request(Signal::Metrics, &request.encode_to_vec()).unwrap(),
             "ResourceMetrics #0 [s] host=a\nScopeMetrics #0 lib@1\nload{host=a} 7\n\
              time{} count=3 sum=1.5 le0.5=1 le+Inf=2\n"
         );

@@ -87,11 +87,11 @@ mod tests {
 
     #[test]
     fn appends_to_files_and_reports_failures() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("out");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out");
         std::fs::write(&path, "before\n").unwrap();
         let good = format!("file://{}", path.display());
-        let bad = folder.path().join("absent/out").display().to_string();
+        let bad = directory.path().join("absent/out").display().to_string();
         let outputs = DebugOutputs::new(&[bad.clone(), good]);
         for text in ["one", "two"] {
             assert!(outputs.write(text).unwrap_err().to_string().contains(&bad));

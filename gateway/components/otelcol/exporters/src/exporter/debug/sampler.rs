@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     /// Returns which of nine messages in one second are written.
-    fn written(initial: u64, thereafter: u64) -> Vec<u64> {
+    fn sampled_messages(initial: u64, thereafter: u64) -> Vec<u64> {
         let sampler = LogSampler::new(initial, thereafter);
         (1..10)
             .filter(|_| sampler.allows(Signal::Logs, false))
@@ -68,11 +68,11 @@ mod tests {
 
     #[test]
     fn allows_initial_then_every_nth() {
-        assert_eq!(written(2, 1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-        assert_eq!(written(2, 3), [1, 2, 5, 8]);
-        assert_eq!(written(2, 0), [1, 2]);
-        assert_eq!(written(0, 0), [0; 0]);
-        assert_eq!(written(0, 4), [4, 8]);
+        assert_eq!(sampled_messages(2, 1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!(sampled_messages(2, 3), [1, 2, 5, 8]);
+        assert_eq!(sampled_messages(2, 0), [1, 2]);
+        assert_eq!(sampled_messages(0, 0), [0; 0]);
+        assert_eq!(sampled_messages(0, 4), [4, 8]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     item::ItemContext,
     value::{
-        JsonMap, hex_id, rfc3339, span_duration, span_kind, span_status, to_json, to_map,
+        JsonMap, format_rfc3339, hex_id, span_duration, span_kind, span_status, to_json, to_map,
         without_empty,
     },
 };
@@ -45,7 +45,7 @@ pub(super) fn log_fields(
         name => Some(name),
     };
     without_empty(json!({
-        "observed_timestamp": rfc3339(context.time(record.observed_time_unix_nano)),
+        "observed_timestamp": format_rfc3339(context.time(record.observed_time_unix_nano)),
         "severity_text": record.severity_text,
         "severity_number": record.severity_number,
         "trace_id": hex_id(&record.trace_id),
@@ -95,35 +95,35 @@ pub(super) fn event_fields(span: &Span, event: &Event) -> Json {
 }
 
 /// Adds the fields that all documents have.
-pub(super) fn complete(
+pub(super) fn add_common_fields(
     mut document: Json,
     time: u64,
     stream: Json,
     attributes: &JsonMap,
     context: &ItemContext<'_>,
 ) -> Json {
-    document["@timestamp"] = rfc3339(time).into();
+    document["@timestamp"] = format_rfc3339(time).into();
     if !stream.is_null() {
         document["data_stream"] = stream;
     }
     if !attributes.is_empty() {
-        document["attributes"] = stored(attributes).into();
+        document["attributes"] = stored_attributes(attributes).into();
     }
     document["resource"] = without_empty(json!({
         "schema_url": context.resource_schema_url,
-        "attributes": stored(&context.resource),
+        "attributes": stored_attributes(&context.resource),
     }));
     document["scope"] = without_empty(json!({
         "schema_url": context.scope_schema_url,
         "name": context.scope.name,
         "version": context.scope.version,
-        "attributes": stored(&context.scope_attributes),
+        "attributes": stored_attributes(&context.scope_attributes),
     }));
     document
 }
 
 /// Removes the control attributes, and joins coordinates into the `geo_point` of the template.
-fn stored(attributes: &JsonMap) -> JsonMap {
+fn stored_attributes(attributes: &JsonMap) -> JsonMap {
     let location = |key: &str| {
         let name = key
             .strip_suffix(".lon")

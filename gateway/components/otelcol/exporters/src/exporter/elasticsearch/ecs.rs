@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::fields::{DocumentFields, date_nanos};
 use crate::{
     item::ItemContext,
-    value::{JsonMap, hex_id, text, to_json},
+    value::{JsonMap, hex_id, to_json, to_text},
 };
 
 /// Attributes and their ECS fields. An attribute with an empty field is not stored.
@@ -67,6 +67,7 @@ pub(super) fn log_fields(
         distro,
     ];
     let agent: Vec<&str> = agent.into_iter().flatten().collect();
+
     let system = match (resource("os.name"), resource("os.type")) {
         (Some("Android"), _) => "android",
         (Some("iOS"), _) => "ios",
@@ -75,12 +76,13 @@ pub(super) fn log_fields(
         (_, Some(same @ ("linux" | "windows"))) => same,
         _ => "",
     };
+
     let body = to_json(record.body.as_ref());
     let mut fields = DocumentFields::default();
     fields.set_present(&json!({ "host.hostname": resource("host.name") }));
-    fields.set_attributes("", &renamed(&context.resource, RESOURCE_FIELDS));
+    fields.set_attributes("", &rename_attributes(&context.resource, RESOURCE_FIELDS));
     fields.set_attributes("", &context.scope_attributes);
-    fields.set_attributes("", &renamed(attributes, RECORD_FIELDS));
+    fields.set_attributes("", &rename_attributes(attributes, RECORD_FIELDS));
     fields.set_present(&json!({
         "@timestamp": date_nanos(context.log_time(record)),
         "agent.name": agent.join("/"),
@@ -88,7 +90,7 @@ pub(super) fn log_fields(
         "event.severity": (record.severity_number != 0).then_some(record.severity_number),
         "host.os.type": system,
         "log.level": record.severity_text,
-        "message": (body.is_string() || !attributes.contains_key("message")).then(|| text(&body)),
+        "message": (body.is_string() || !attributes.contains_key("message")).then(|| to_text(&body)),
         "span.id": hex_id(&record.span_id),
         "trace.id": hex_id(&record.trace_id),
     }));
@@ -101,7 +103,7 @@ pub(super) fn resource_field(attribute: &str) -> &str {
     entry.map_or(attribute, |(_, field)| field)
 }
 
-fn renamed(attributes: &JsonMap, names: &FieldNames) -> JsonMap {
+fn rename_attributes(attributes: &JsonMap, names: &FieldNames) -> JsonMap {
     let rename = |(key, value): (&String, &Json)| {
         let name = names
             .iter()

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::document::CONTROL_ATTRIBUTES;
 use crate::{
     records::EncodeError,
-    value::{JsonMap, timestamp},
+    value::{JsonMap, to_timestamp},
 };
 
 /// Each field repeats the names of its parents, so the names can be far larger than the item.
@@ -90,5 +90,5 @@ impl DocumentFields {
 
 /// Formats a time with nine decimal places.
 pub(super) fn date_nanos(time: u64) -> Json {
-    format!("{:.9}", timestamp(time)).into()
+    format!("{:.9}", to_timestamp(time)).into()
 }

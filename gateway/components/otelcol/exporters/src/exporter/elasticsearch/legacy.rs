@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub(super) fn log_fields(record: &LogRecord, context: &ItemContext<'_>) -> DocumentFields {
-    let mut fields = origin(context, context.log_time(record));
+    let mut fields = origin_fields(context, context.log_time(record));
     fields.set_present(&json!({
         "TraceId": hex_id(&record.trace_id),
         "SpanId": hex_id(&record.span_id),
@@ -34,7 +34,8 @@ pub(super) fn span_fields(
             "traceID": hex_id(&link.trace_id),
         })
     });
-    let mut fields = origin(context, context.time(span.start_time_unix_nano));
+
+    let mut fields = origin_fields(context, context.time(span.start_time_unix_nano));
     fields.set_present(&json!({
         "EndTimestamp": date_nanos(span.end_time_unix_nano),
         "TraceId": hex_id(&span.trace_id),
@@ -47,6 +48,7 @@ pub(super) fn span_fields(
         "Link": Json::from_iter(links).to_string(),
         "Duration": span_duration(span) / 1000,
     }));
+
     for event in &span.events {
         let prefix = format!("{events_prefix}{}.", event.name);
         fields.set(&prefix, "time", &date_nanos(event.time_unix_nano));
@@ -55,8 +57,9 @@ pub(super) fn span_fields(
     fields
 }
 
-fn origin(context: &ItemContext<'_>, time: u64) -> DocumentFields {
-    let (mut fields, scope) = (DocumentFields::default(), &context.scope);
+fn origin_fields(context: &ItemContext<'_>, time: u64) -> DocumentFields {
+    let mut fields = DocumentFields::default();
+    let scope = &context.scope;
     fields.set("", "@timestamp", &date_nanos(time));
     fields.set_attributes("Resource.", &context.resource);
     fields.set(

@@ -16,9 +16,9 @@ use xxhash_rust::xxh64::xxh64;
 use super::document;
 use crate::{
     item::ItemContext,
-    point::{MetricHeader, PointValues, message},
+    point::{MetricHeader, PointValues, decode_point},
     records::EncodeError,
-    value::{JsonMap, rfc3339, to_map, without_empty},
+    value::{JsonMap, format_rfc3339, to_map, without_empty},
 };
 
 const HINTS_ATTRIBUTE: &str = "elasticsearch.mapping.hints";
@@ -40,12 +40,13 @@ impl MetricField {
         if point.flags() & (DataPointFlags::NoRecordedValueMask as u32) != 0 {
             return Err(EncodeError::NoValue);
         }
+
         match point.kind() {
             MetricKind::Gauge | MetricKind::Sum => {
                 Self::number(metric, PointValues::decode(point)?)
             }
             MetricKind::Summary => {
-                let point: SummaryDataPoint = message(point)?;
+                let point: SummaryDataPoint = decode_point(point)?;
                 Self::summary(to_map(&point.attributes), point.count, point.sum)
             }
             _ if metric.temporality == AggregationTemporality::Cumulative as i32 => {
@@ -54,13 +55,13 @@ impl MetricField {
                 ))
             }
             MetricKind::Histogram => {
-                let point: HistogramDataPoint = message(point)?;
+                let point: HistogramDataPoint = decode_point(point)?;
                 let attributes = to_map(&point.attributes);
                 let buckets = explicit_buckets(&point, has_hint(&attributes, "histogram:raw"))?;
                 Self::histogram(attributes, point.count, point.sum, buckets)
             }
             MetricKind::ExponentialHistogram => {
-                let point: ExponentialHistogramDataPoint = message(point)?;
+                let point: ExponentialHistogramDataPoint = decode_point(point)?;
                 Self::histogram(
                     to_map(&point.attributes),
                     point.count,
@@ -112,6 +113,7 @@ impl MetricField {
         if has_hint(&attributes, "aggregate_metric_double") {
             return Self::summary(attributes, observations, sum.unwrap_or_default());
         }
+
         // Elasticsearch silently ignores a histogram unless its values are finite and increasing.
         buckets.retain(|(_, count)| *count > 0);
         if buckets.iter().any(|(value, _)| !value.is_finite()) {
@@ -119,6 +121,7 @@ impl MetricField {
                 "a histogram bucket has no finite bounds",
             ));
         }
+
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         let (values, counts): (Vec<f64>, Vec<u64>) = buckets
             .chunk_by(|a, b| a.0 == b.0)
@@ -148,9 +151,10 @@ impl MetricField {
         stream: Json,
         context: &ItemContext<'_>,
     ) -> Json {
-        let (name, start) = (metric.name, point.start_time_unix_nano());
+        let name = metric.name;
+        let start = point.start_time_unix_nano();
         let fields = without_empty(json!({
-            "start_timestamp": (start != 0).then(|| rfc3339(start)),
+            "start_timestamp": (start != 0).then(|| format_rfc3339(start)),
             "unit": metric.unit,
             "metrics": { name: self.value },
             "_doc_count": has_hint(&self.attributes, "_doc_count").then_some(self.observations),
@@ -159,7 +163,8 @@ impl MetricField {
         }));
         self.attributes.shift_remove(HINTS_ATTRIBUTE);
         let time = context.time(point.time_unix_nano());
-        let mut document = document::complete(fields, time, stream, &self.attributes, context);
+        let mut document =
+            document::add_common_fields(fields, time, stream, &self.attributes, context);
         for path in ["/attributes", "/resource/attributes", "/scope/attributes"] {
             if let Some(Json::Object(dimensions)) = document.pointer_mut(path) {
                 dimensions.values_mut().for_each(stringify_objects);
@@ -188,7 +193,8 @@ fn explicit_buckets(
     point: &HistogramDataPoint,
     is_raw: bool,
 ) -> Result<Vec<(f64, u64)>, EncodeError> {
-    let (bounds, counts) = (&point.explicit_bounds, &point.bucket_counts);
+    let bounds = &point.explicit_bounds;
+    let counts = &point.bucket_counts;
     let Some(first) = bounds.first().filter(|_| !counts.is_empty()) else {
         return Ok(vec![(
             point.sum.unwrap_or_default() / point.count as f64,

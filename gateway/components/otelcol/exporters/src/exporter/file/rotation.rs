@@ -65,12 +65,14 @@ impl RotationBlock {
                 .strip_suffix(&suffix)?;
             DateTime::strptime(TIME_FORMAT, time).ok()
         };
+
         let mut backups = Vec::new();
         for entry in fs::read_dir(directory_of(path))? {
             let backup = entry?.path();
             backups.extend(time_of(&backup).map(|time| (time, backup)));
         }
         backups.sort();
+
         // The name must be new and sort last, even if the clock has gone back.
         let time = backups.last().map_or(now, |(newest, _)| {
             now.max(newest.saturating_add(SignedDuration::from_millis(1)))
@@ -79,6 +81,7 @@ impl RotationBlock {
             path,
             path.with_file_name(format!("{prefix}{}{suffix}", time.strftime(TIME_FORMAT))),
         )?;
+
         let age_max = SignedDuration::from_hours(24 * i64::from(self.max_days));
         for (newer, (time, backup)) in (1..).zip(backups.iter().rev()) {
             let is_surplus = self.max_backups > 0 && self.max_backups <= newer;
@@ -98,7 +101,7 @@ mod tests {
     use super::*;
 
     /// Rotates on each of these days, and returns the names of the files that remain.
-    fn remaining(block: &str, days: &[i64]) -> Vec<String> {
+    fn remaining_files(block: &str, days: &[i64]) -> Vec<String> {
         let rotation: RotationBlock = support::testing::decode(block).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.json");
@@ -121,7 +124,7 @@ mod tests {
     #[test]
     fn keeps_the_newest_files_when_the_clock_stops_or_goes_back() {
         assert_eq!(
-            remaining("max_backups = 2", &[1, 1, 0]),
+            remaining_files("max_backups = 2", &[1, 1, 0]),
             [
                 "a-1970-01-02T00-00-00.001.json",
                 "a-1970-01-02T00-00-00.002.json"
@@ -132,7 +135,7 @@ mod tests {
     #[test]
     fn deletes_expired_files() {
         assert_eq!(
-            remaining("max_days = 2\nmax_backups = 0", &[0, 2, 3]),
+            remaining_files("max_days = 2\nmax_backups = 0", &[0, 2, 3]),
             [
                 "a-1970-01-03T00-00-00.000.json",
                 "a-1970-01-04T00-00-00.000.json"

@@ -49,6 +49,7 @@ impl FileWriter {
         if is_stream(path) {
             return File::options().append(true).open(path)?.write_all(&frame);
         }
+
         loop {
             let mut file = open_locked(path)?;
             if has_other_format(&file, &frame)? {
@@ -57,6 +58,7 @@ impl FileWriter {
                 rotation.rotate(path, Timestamp::now())?;
                 continue;
             }
+
             let length = self.repair(path, &mut file)?;
             if let Some(rotation) = &self.rotation
                 && length > 0
@@ -65,6 +67,7 @@ impl FileWriter {
                 rotation.rotate(path, Timestamp::now())?;
                 continue;
             }
+
             if length == 0 {
                 File::open(directory_of(path))?.sync_all()?;
             }
@@ -73,6 +76,7 @@ impl FileWriter {
                 let _ = file.set_len(length);
                 return Err(error);
             }
+
             if self.verified.len() >= CACHED_FILES_MAX {
                 self.verified.clear();
             }
@@ -227,10 +231,8 @@ mod tests {
             let frame = |message: &[u8]| framing.frame(message).unwrap();
             for length in [1, 4, 5000] {
                 let directory = tempfile::tempdir().unwrap();
-                let (path, torn) = (
-                    directory.path().join("a"),
-                    frame(&[b'x'; 6000])[..length].to_vec(),
-                );
+                let path = directory.path().join("a");
+                let torn = frame(&[b'x'; 6000])[..length].to_vec();
                 fs::write(&path, [frame(b"one"), torn.clone()].concat()).unwrap();
                 FileWriter::new(framing, None)
                     .append(&path, b"two")

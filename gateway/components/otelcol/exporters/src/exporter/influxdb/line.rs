@@ -43,7 +43,8 @@ impl<'a> PointKey<'a> {
         is_distinctive: bool,
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
-        let (time, series) = (self.time, json!(self.tags).to_string());
+        let time = self.time;
+        let series = json!(self.tags).to_string();
         let slot = |time: u64| xxh3_64_with_seed(series.as_bytes(), time);
         if is_distinctive && out.occurrence(slot(time))? == 0 {
             return self.write(&fields, out);
@@ -79,6 +80,7 @@ impl<'a> PointKey<'a> {
                 "the metric name is empty or starts with #",
             ));
         }
+
         let mut line = String::new();
         push_name(&mut line, self.measurement, ", ");
         for (key, value) in &self.tags {
@@ -87,20 +89,22 @@ impl<'a> PointKey<'a> {
             line.push('=');
             push_name(&mut line, value, ",= ");
         }
+
         let mut separator = ' ';
         for (key, value) in fields.as_object().into_iter().flatten() {
             let value = match value {
                 Json::Null => continue,
                 Json::Number(number) if number.is_f64() => number.to_string(),
                 Json::Number(number) => format!("{number}i"),
-                Json::String(text) => quote(text),
-                _ => quote(&value.to_string()),
+                Json::String(text) => quote_field(text),
+                _ => quote_field(&value.to_string()),
             };
             line.push(std::mem::replace(&mut separator, ','));
             push_name(&mut line, key, ",= ");
             line.push('=');
             line.push_str(&value);
         }
+
         if separator == ' ' {
             return Err(EncodeError::NoValue);
         }
@@ -108,7 +112,7 @@ impl<'a> PointKey<'a> {
     }
 }
 
-fn quote(text: &str) -> String {
+fn quote_field(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 

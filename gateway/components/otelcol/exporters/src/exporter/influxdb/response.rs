@@ -86,10 +86,10 @@ impl LineRejection {
         let (mut suspects, mut others): (Vec<_>, Vec<_>) = if self.is_about_age() {
             let mut times: Vec<u64> = lines.iter().map(parse_time).collect();
             times.sort_unstable();
-            let oldest_kept = times.get(dropped).copied().unwrap_or_default();
+            let oldest_retained = times.get(dropped).copied().unwrap_or_default();
             lines
                 .into_iter()
-                .partition(|line| parse_time(line) < oldest_kept)
+                .partition(|line| parse_time(line) < oldest_retained)
         } else if let Some(conflict) = TypeConflict::parse(&self.message) {
             lines.into_iter().partition(|line| conflict.matches(line))
         } else {

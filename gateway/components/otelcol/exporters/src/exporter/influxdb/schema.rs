@@ -15,7 +15,7 @@ use crate::{
     point::{MetricHeader, PointValues},
     records::{EncodeError, RecordWriter},
     value::{
-        JsonMap, hex_id, span_duration, span_kind, span_status, text, to_json, to_map,
+        JsonMap, hex_id, span_duration, span_kind, span_status, to_json, to_map, to_text,
         without_empty,
     },
 };
@@ -47,7 +47,7 @@ fn split_dimensions(
         .chain(own)
     {
         if dimensions.contains(name) {
-            key.tag(name, &text(value));
+            key.tag(name, &to_text(value));
         } else {
             others.insert(name.clone(), value.clone());
         }
@@ -55,7 +55,7 @@ fn split_dimensions(
     others
 }
 
-pub(super) fn log(
+pub(super) fn write_log(
     record: &LogRecord,
     context: &ItemContext<'_>,
     dimensions: &[String],
@@ -74,7 +74,7 @@ pub(super) fn log(
         "severity_text": record.severity_text,
         "attributes": attributes,
     }));
-    fields["body"] = text(&to_json(record.body.as_ref())).into();
+    fields["body"] = to_text(&to_json(record.body.as_ref())).into();
     key.write_event(
         fields,
         !record.time_unix_nano.is_multiple_of(MILLISECOND),
@@ -82,7 +82,7 @@ pub(super) fn log(
     )
 }
 
-pub(super) fn span(
+pub(super) fn write_span(
     span: &Span,
     context: &ItemContext<'_>,
     dimensions: &[String],
@@ -96,6 +96,7 @@ pub(super) fn span(
             &span.span_id,
         )
     };
+
     let mut key = key_of("spans", span.start_time_unix_nano);
     let attributes = split_dimensions(&mut key, context, &to_map(&span.attributes), dimensions);
     let (code, message) = span_status(span);
@@ -111,6 +112,7 @@ pub(super) fn span(
     }));
     fields["duration_nano"] = span_duration(span).into();
     key.write(&fields, out)?;
+
     for event in &span.events {
         let fields = json!({ "event.name": event.name, "attributes": to_map(&event.attributes) });
         key_of("logs", event.time_unix_nano).write_event(fields, true, out)?;
@@ -126,14 +128,15 @@ pub(super) fn span(
     Ok(())
 }
 
-pub(super) fn point(
+pub(super) fn write_point(
     metric: MetricHeader<'_>,
     point: DataPoint<'_>,
     context: &ItemContext<'_>,
     schema: MetricsSchema,
     out: &mut RecordWriter<'_>,
 ) -> Result<(), EncodeError> {
-    let (values, name) = (PointValues::decode(point)?, metric.name);
+    let values = PointValues::decode(point)?;
+    let name = metric.name;
     let (measurement, number_field, prefix) = match schema {
         MetricsSchema::MeasurementPerMetric if metric.is_counter => {
             (name, "counter", String::new())
@@ -141,6 +144,7 @@ pub(super) fn point(
         MetricsSchema::MeasurementPerMetric => (name, "gauge", String::new()),
         MetricsSchema::FieldPerMetric => ("prometheus", name, format!("{name}_")),
     };
+
     let mut key = PointKey::new(measurement, context.time(point.time_unix_nano()));
     key.tag("otel.library.name", &context.scope.name);
     key.tag("otel.library.version", &context.scope.version);
@@ -150,8 +154,9 @@ pub(super) fn point(
         .chain(&context.scope_attributes)
         .chain(&values.attributes)
     {
-        key.tag(tag, &text(value));
+        key.tag(tag, &to_text(value));
     }
+
     let mut fields = without_empty(json!({ "start_time_unix_nano": point.start_time_unix_nano() }));
     if let Some(number) = values.number {
         fields[number_field] = Some(number)
@@ -161,6 +166,7 @@ pub(super) fn point(
     for (statistic, value) in values.statistics {
         fields[format!("{prefix}{statistic}")] = value.into();
     }
+
     let distribution = values
         .distribution
         .into_iter()
@@ -171,6 +177,7 @@ pub(super) fn point(
         }
         return key.write(&fields, out);
     }
+
     key.write(&fields, out)?;
     let (tag, suffix) = if point.kind() == MetricKind::Summary {
         ("quantile", "")

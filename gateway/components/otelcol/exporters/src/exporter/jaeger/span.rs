@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use crate::{
     item::ItemContext,
     records::EncodeError,
-    value::{JsonMap, hex_id, span_duration, span_kind, span_status, text, to_map},
+    value::{JsonMap, hex_id, span_duration, span_kind, span_status, to_map, to_text},
 };
 
 const CHILD_OF: u64 = 0;
@@ -17,12 +17,13 @@ const FOLLOWS_FROM: u64 = 1;
 
 /// Encodes a `jaeger.api_v2.Batch` with one span. The span has its own process, so batches of
 /// different resources can be concatenated.
-pub(super) fn encode(span: &Span, context: &ItemContext<'_>) -> Result<Vec<u8>, EncodeError> {
+pub(super) fn encode_span(span: &Span, context: &ItemContext<'_>) -> Result<Vec<u8>, EncodeError> {
     if !are_valid(&span.trace_id, &span.span_id) {
         return Err(EncodeError::Invalid(
             "the span has no valid trace ID or span ID",
         ));
     }
+
     let mut out = Vec::new();
     write::bytes(&mut out, 1, &span.trace_id);
     write::bytes(&mut out, 2, &span.span_id);
@@ -35,15 +36,17 @@ pub(super) fn encode(span: &Span, context: &ItemContext<'_>) -> Result<Vec<u8>, 
         let kind = if is_parent { CHILD_OF } else { FOLLOWS_FROM };
         write_reference(&mut out, &link.trace_id, &link.span_id, kind);
     }
-    write::bytes(&mut out, 6, &time(span.start_time_unix_nano));
-    write::bytes(&mut out, 7, &time(span_duration(span)));
-    for (key, value) in &tags(span, context) {
-        write::bytes(&mut out, 8, &tag(key, value));
+
+    write::bytes(&mut out, 6, &encode_time(span.start_time_unix_nano));
+    write::bytes(&mut out, 7, &encode_time(span_duration(span)));
+    for (key, value) in &span_tags(span, context) {
+        write::bytes(&mut out, 8, &encode_tag(key, value));
     }
     for event in &span.events {
-        write::bytes(&mut out, 9, &log(event));
+        write::bytes(&mut out, 9, &encode_log(event));
     }
-    write::bytes(&mut out, 10, &process(&context.resource));
+    write::bytes(&mut out, 10, &encode_process(&context.resource));
+
     let mut batch = Vec::new();
     write::bytes(&mut batch, 1, &out);
     Ok(batch)
@@ -64,15 +67,16 @@ fn write_reference(out: &mut Vec<u8>, trace_id: &[u8], span_id: &[u8], kind: u64
 }
 
 /// Encodes a protobuf `Timestamp` or `Duration`.
-fn time(nanoseconds: u64) -> Vec<u8> {
+fn encode_time(nanoseconds: u64) -> Vec<u8> {
     let mut out = Vec::new();
     write::varint(&mut out, 1, nanoseconds / 1_000_000_000);
     write::varint(&mut out, 2, nanoseconds % 1_000_000_000);
     out
 }
 
-fn tags(span: &Span, context: &ItemContext<'_>) -> JsonMap {
-    let (mut tags, (code, description)) = (to_map(&span.attributes), span_status(span));
+fn span_tags(span: &Span, context: &ItemContext<'_>) -> JsonMap {
+    let mut tags = to_map(&span.attributes);
+    let (code, description) = span_status(span);
     for (key, value, unset) in [
         ("otel.library.name", context.scope.name.clone(), ""),
         ("otel.library.version", context.scope.version.clone(), ""),
@@ -92,7 +96,7 @@ fn tags(span: &Span, context: &ItemContext<'_>) -> JsonMap {
 }
 
 /// Encodes a `KeyValue`, whose second field is the type of the value.
-fn tag(key: &str, value: &Json) -> Vec<u8> {
+fn encode_tag(key: &str, value: &Json) -> Vec<u8> {
     let mut out = Vec::new();
     write::bytes(&mut out, 1, key.as_bytes());
     if let Some(flag) = value.as_bool() {
@@ -105,32 +109,37 @@ fn tag(key: &str, value: &Json) -> Vec<u8> {
         write::varint(&mut out, 2, 3);
         write::fixed64(&mut out, 6, number.to_bits());
     } else {
-        write::bytes(&mut out, 3, text(value).as_bytes());
+        write::bytes(&mut out, 3, to_text(value).as_bytes());
     }
     out
 }
 
-fn log(event: &Event) -> Vec<u8> {
-    let (mut out, fields) = (Vec::new(), to_map(&event.attributes));
-    write::bytes(&mut out, 1, &time(event.time_unix_nano));
+fn encode_log(event: &Event) -> Vec<u8> {
+    let mut out = Vec::new();
+    let fields = to_map(&event.attributes);
+    write::bytes(&mut out, 1, &encode_time(event.time_unix_nano));
     if !event.name.is_empty() && !fields.contains_key("event") {
-        write::bytes(&mut out, 2, &tag("event", &event.name.as_str().into()));
+        write::bytes(
+            &mut out,
+            2,
+            &encode_tag("event", &event.name.as_str().into()),
+        );
     }
     for (key, value) in &fields {
-        write::bytes(&mut out, 2, &tag(key, value));
+        write::bytes(&mut out, 2, &encode_tag(key, value));
     }
     out
 }
 
-fn process(resource: &JsonMap) -> Vec<u8> {
+fn encode_process(resource: &JsonMap) -> Vec<u8> {
     let mut out = Vec::new();
     if resource.is_empty() {
         write::bytes(&mut out, 1, b"OTLPResourceNoServiceName");
     }
     for (key, value) in resource {
         match key.as_str() {
-            "service.name" => write::bytes(&mut out, 1, text(value).as_bytes()),
-            _ => write::bytes(&mut out, 2, &tag(key, value)),
+            "service.name" => write::bytes(&mut out, 1, to_text(value).as_bytes()),
+            _ => write::bytes(&mut out, 2, &encode_tag(key, value)),
         }
     }
     out

@@ -112,6 +112,7 @@ impl RecordEncoder {
             Signal::Metrics => &self.routes[1],
             Signal::Traces => &self.routes[2],
         };
+
         let frame = request.frame;
         let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let body =
@@ -123,18 +124,21 @@ impl RecordEncoder {
                 format!("copying resources to each trace needs more than {COPIED_BYTES_MAX} bytes");
             return Err(DeliveryVerdict::TooLarge { message });
         }
+
         let headers = route.headers.iter().flat_map(|name| {
             let values = request.metadata.values(name);
             values.map(|value| (name.clone(), Bytes::copy_from_slice(value.as_bytes())))
         });
         let headers: Vec<(String, Bytes)> = headers.collect();
+
         let mut records = Records::new();
         for (topic, body) in route.by_topic(signal, &request.metadata, body) {
             let mut messages = Vec::new();
             for (key, body) in route.by_key(signal, &request.metadata, body) {
                 for value in route.encode(signal, body)? {
                     if value.len() > self.bytes_max {
-                        let (length, most) = (value.len(), self.bytes_max);
+                        let length = value.len();
+                        let most = self.bytes_max;
                         let message = format!(
                             "a record of {length} bytes exceeds max_message_bytes ({most})"
                         );
@@ -165,7 +169,8 @@ fn trace_id(signal: Signal, item: &[u8]) -> &[u8] {
 fn copied_bytes(signal: Signal, body: &[u8]) -> usize {
     let mut copied = 0;
     for resource in resources(body) {
-        let (mut shared, mut traces) = (resource.bytes().len(), HashSet::new());
+        let mut shared = resource.bytes().len();
+        let mut traces = HashSet::new();
         for item in resource.scopes().flat_map(|scope| scope.entries()) {
             // The item, its length and its field number.
             let length_bytes = item.len().max(1).ilog(128) as usize + 1;
@@ -196,7 +201,7 @@ impl SignalRoute {
             let topic = Resource::new(resource).attribute(&self.topic_from_attribute);
             let topic = topic.and_then(|topic| topic.as_str());
             let topic = topic.filter(|topic| !topic.is_empty());
-            topics.of(topic.unwrap_or(&self.topic).to_owned())
+            topics.intern(topic.unwrap_or(&self.topic).to_owned())
         });
         let parts = parts.into_iter();
         parts
@@ -216,6 +221,7 @@ impl SignalRoute {
             let key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
             return vec![(key, body)];
         };
+
         let mut keys = ValueInterner::default();
         let parts = match partition {
             PartitionKey::Resource => {
@@ -225,17 +231,20 @@ impl SignalRoute {
                         .map(|attribute| format!("{}={:?}", attribute.key, attribute.value))
                         .collect();
                     attributes.sort_unstable();
-                    keys.of(xxh3_128(attributes.join(",").as_bytes())
-                        .to_be_bytes()
-                        .to_vec())
+                    keys.intern(
+                        xxh3_128(attributes.join(",").as_bytes())
+                            .to_be_bytes()
+                            .to_vec(),
+                    )
                 })
             }
             PartitionKey::Trace => split(signal, &body, SplitGranularity::Item, |item| {
                 let trace = trace_id(signal, item);
                 let digits = trace.iter().map(|byte| format!("{byte:02x}"));
-                keys.of(digits.collect::<String>().into_bytes())
+                keys.intern(digits.collect::<String>().into_bytes())
             }),
         };
+
         let parts = parts.into_iter().map(|part| {
             let key = keys.named(part.bucket);
             ((!key.is_empty()).then(|| key.into()), part.body)
@@ -286,11 +295,11 @@ impl<T> Default for ValueInterner<T> {
 }
 
 impl<T: Clone + Default + Eq + std::hash::Hash> ValueInterner<T> {
-    fn of(&mut self, thing: T) -> u64 {
+    fn intern(&mut self, value: T) -> u64 {
         let next = self.all.len() as u64;
-        let number = *self.known.entry(thing.clone()).or_insert(next);
+        let number = *self.known.entry(value.clone()).or_insert(next);
         if number == next {
-            self.all.push(thing);
+            self.all.push(value);
         }
         number
     }
@@ -310,7 +319,7 @@ mod tests {
 
     use super::*;
 
-    fn route() -> SignalRoute {
+    fn default_route() -> SignalRoute {
         SignalRoute {
             encoding: MessageEncoding::Json,
             topic: "usual".to_owned(),
@@ -322,7 +331,7 @@ mod tests {
         }
     }
 
-    fn record(
+    fn encode_records(
         route: SignalRoute,
         metadata: &[(&str, &str)],
         bytes_max: usize,
@@ -340,10 +349,9 @@ mod tests {
                 logs.join(",")
             )
         };
-        let (one, two) = (
-            log(1, r#"{"stringValue": "one"}"#),
-            log(2, r#"{"bytesValue": "AP8="}"#),
-        );
+
+        let one = log(1, r#"{"stringValue": "one"}"#);
+        let two = log(2, r#"{"bytesValue": "AP8="}"#);
         let json = format!(
             r#"{{"resourceLogs": [{}, {}]}}"#,
             resource("a", &[one.clone(), two]),
@@ -351,6 +359,7 @@ mod tests {
         );
         let body = protos::json::to_protobuf(Signal::Logs, json.as_bytes(), &Budget::default());
         let body = Bytes::from(body.unwrap());
+
         let pairs = metadata.iter();
         let pairs = pairs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let request = ExportRequest {
@@ -372,7 +381,7 @@ mod tests {
         RecordEncoder { routes, bytes_max }.record(request)
     }
 
-    fn shape(records: &Records) -> Vec<(&str, Vec<String>)> {
+    fn topics_and_keys(records: &Records) -> Vec<(&str, Vec<String>)> {
         let shape = records.iter().map(|(topic, messages)| {
             let keys = messages.iter().map(|message| {
                 let key = message.key.as_deref().unwrap_or_default();
@@ -386,17 +395,17 @@ mod tests {
     #[test]
     fn selects_topics_and_keys() {
         let none = String::new;
-        let default_topic = record(route(), &[], 1 << 20).unwrap();
-        assert_eq!(shape(&default_topic), [("usual", vec![none()])]);
+        let default_topic = encode_records(default_route(), &[], 1 << 20).unwrap();
+        assert_eq!(topics_and_keys(&default_topic), [("usual", vec![none()])]);
         let by_attribute = SignalRoute {
             topic_from_attribute: "topic".to_owned(),
             partition: Some(PartitionKey::Trace),
-            ..route()
+            ..default_route()
         };
-        let records = record(by_attribute.clone(), &[], 1 << 20).unwrap();
+        let records = encode_records(by_attribute.clone(), &[], 1 << 20).unwrap();
         let keys = vec!["01".to_owned(), "02".to_owned()];
         let expected = [("a", keys), ("usual", vec!["01".to_owned()])];
-        assert_eq!(shape(&records), expected);
+        assert_eq!(topics_and_keys(&records), expected);
         let by_client = SignalRoute {
             topic_from_metadata: "X-Topic".to_owned(),
             key_from_metadata: "x-key".to_owned(),
@@ -405,23 +414,31 @@ mod tests {
             ..by_attribute
         };
         let headers = [("x-topic", "theirs"), ("x-key", "me")];
-        let records = record(by_client, &headers, 1 << 20).unwrap();
-        assert_eq!(shape(&records), [("theirs", vec!["me".to_owned()])]);
+        let records = encode_records(by_client, &headers, 1 << 20).unwrap();
+        assert_eq!(
+            topics_and_keys(&records),
+            [("theirs", vec!["me".to_owned()])]
+        );
         assert_eq!(records[0].1[0].headers[0].1, "me");
         let by_resource = SignalRoute {
             partition: Some(PartitionKey::Resource),
-            ..route()
+            ..default_route()
         };
-        assert_eq!(record(by_resource, &[], 1 << 20).unwrap()[0].1.len(), 2);
+        assert_eq!(
+            encode_records(by_resource, &[], 1 << 20).unwrap()[0]
+                .1
+                .len(),
+            2
+        );
     }
 
     #[test]
     fn raw_encoding_writes_log_bodies() {
         let raw = SignalRoute {
             encoding: MessageEncoding::Raw,
-            ..route()
+            ..default_route()
         };
-        let records = record(raw, &[], 1 << 20).unwrap();
+        let records = encode_records(raw, &[], 1 << 20).unwrap();
         let values: Vec<_> = records[0]
             .1
             .iter()
@@ -432,7 +449,7 @@ mod tests {
 
     #[test]
     fn oversized_record_is_too_large() {
-        let large = record(route(), &[], 100);
+        let large = encode_records(default_route(), &[], 100);
         assert!(
             matches!(large, Err(DeliveryVerdict::TooLarge { .. })),
             "{large:?}"

@@ -21,35 +21,38 @@ const PROBES_MAX: u32 = 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BackendRing {
     /// The backend index at each occupied position.
-    taken: BTreeMap<u32, usize>,
+    owners: BTreeMap<u32, usize>,
 }
 
 impl BackendRing {
     /// Builds the ring. Order affects collisions, so `backends` must be sorted by name.
     pub(super) fn new<'a>(backends: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut taken = BTreeMap::new();
+        let mut owners = BTreeMap::new();
         for (number, backend) in backends.into_iter().enumerate() {
             for point in 0..POINTS {
-                let place = place([backend.as_bytes(), &point.to_le_bytes()]);
-                let places = (0..PROBES_MAX).map(|further| (place + further) % RING_SIZE);
-                if let Some(free) = places.into_iter().find(|place| !taken.contains_key(place)) {
-                    taken.insert(free, number);
+                let position = ring_position([backend.as_bytes(), &point.to_le_bytes()]);
+                let candidates = (0..PROBES_MAX).map(|offset| (position + offset) % RING_SIZE);
+                if let Some(free) = candidates
+                    .into_iter()
+                    .find(|position| !owners.contains_key(position))
+                {
+                    owners.insert(free, number);
                 }
             }
         }
-        Self { taken }
+        Self { owners }
     }
 
     /// Returns the index of the backend that owns `key`, or `None` for an empty ring.
     pub(super) fn owner(&self, key: &[u8]) -> Option<usize> {
-        let next = self.taken.range(place([key])..).next();
-        let (_, owner) = next.or_else(|| self.taken.first_key_value())?;
+        let next = self.owners.range(ring_position([key])..).next();
+        let (_, owner) = next.or_else(|| self.owners.first_key_value())?;
         Some(*owner)
     }
 }
 
 /// Hashes bytes to a ring position.
-fn place<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
+fn ring_position<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut crc = Crc::new();
     for part in parts {
         crc.update(part);
@@ -72,10 +75,10 @@ mod tests {
     #[test]
     fn positions_match_the_collector() {
         let placement = BackendRing::new([BACKENDS[0]]);
-        assert_eq!(placement.taken.len(), POINTS as usize);
+        assert_eq!(placement.owners.len(), POINTS as usize);
         // The first five points for this name, from the Collector's own test.
-        for place in [0x21ca, 0x29d3, 0x3984, 0x5eaf, 0x8bc1] {
-            assert!(placement.taken.contains_key(&place), "{place:#x}");
+        for position in [0x21ca, 0x29d3, 0x3984, 0x5eaf, 0x8bc1] {
+            assert!(placement.owners.contains_key(&position), "{position:#x}");
         }
     }
 
@@ -86,7 +89,8 @@ mod tests {
         let mut moved = 0;
         let mut shares = [0; 5];
         for key in &keys {
-            let (before, after) = (five.owner(key).unwrap(), four.owner(key).unwrap());
+            let before = five.owner(key).unwrap();
+            let after = four.owner(key).unwrap();
             shares[before] += 1;
             moved += u32::from(before != 4 && before != after);
         }

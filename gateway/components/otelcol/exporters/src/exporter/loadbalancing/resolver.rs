@@ -227,7 +227,7 @@ impl AwsCloudMap {
 }
 
 /// Returns a backend's `host:port`, adding the default port.
-pub(super) fn endpoint(backend: &str) -> String {
+pub(super) fn with_default_port(backend: &str) -> String {
     let host = backend.trim_matches(['[', ']']);
     if host.contains(':') && host.parse::<Ipv6Addr>().is_err() {
         backend.to_owned()
@@ -249,7 +249,7 @@ mod tests {
             ("[::1]", "[::1]:4317"),
             ("[::1]:1", "[::1]:1"),
         ] {
-            assert_eq!(endpoint(backend), expected);
+            assert_eq!(with_default_port(backend), expected);
         }
     }
 }

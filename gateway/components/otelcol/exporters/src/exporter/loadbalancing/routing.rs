@@ -49,6 +49,7 @@ impl RoutingKey {
     ) -> Vec<SplitPart> {
         let owner = |key: &[u8]| placement.owner(key).unwrap_or_default() as u64;
         let hashed = |key: u64| owner(&key.to_be_bytes());
+
         match self {
             Self::Service => protos::split(signal, body, SplitGranularity::Resource, |resource| {
                 let name = Resource::new(resource).attribute("service.name");
@@ -79,7 +80,7 @@ impl RoutingKey {
             Self::StreamId => {
                 // A data point does not identify its metric and resource, so compute the keys up
                 // front.
-                let mut keys = series(body).into_iter();
+                let mut keys = series_hashes(body).into_iter();
                 protos::split(signal, body, SplitGranularity::Item, |_| {
                     hashed(keys.next().unwrap_or_default())
                 })
@@ -89,7 +90,7 @@ impl RoutingKey {
 }
 
 /// Returns the series hash of each data point, in order.
-fn series(body: &[u8]) -> Vec<u64> {
+fn series_hashes(body: &[u8]) -> Vec<u64> {
     let mut keys = Vec::new();
     for resource in resources(body) {
         let of_resource = sharding::resource(resource.bytes());
@@ -103,7 +104,7 @@ fn series(body: &[u8]) -> Vec<u64> {
                 // Independent of attribute order, as for resources.
                 point.attributes().fold(of_metric, |sum, attribute| {
                     let key = xxh3_64(attribute.key.as_bytes());
-                    sum.wrapping_add(hash(&attribute.value, key))
+                    sum.wrapping_add(hash_value(&attribute.value, key))
                 })
             }));
         }
@@ -111,7 +112,7 @@ fn series(body: &[u8]) -> Vec<u64> {
     keys
 }
 
-fn hash(value: &AttributeValue<'_>, seed: u64) -> u64 {
+fn hash_value(value: &AttributeValue<'_>, seed: u64) -> u64 {
     let hash = |bytes: &[u8]| xxh3_64_with_seed(bytes, seed);
     match value {
         AttributeValue::Text(text) => hash(text.as_bytes()),
@@ -134,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    fn attribute(key: &str, value: &str) -> KeyValue {
+    fn text_attribute(key: &str, value: &str) -> KeyValue {
         KeyValue {
             key: key.to_owned(),
             value: Some(AnyValue {
@@ -146,11 +147,11 @@ mod tests {
 
     /// Two metrics with ten pods each. Every series appears twice, with its attributes in different
     /// orders.
-    fn request() -> Bytes {
+    fn sample_request() -> Bytes {
         let point = |number: u64| {
             let mut attributes = vec![
-                attribute("pod", &(number % 10).to_string()),
-                attribute("zone", "a"),
+                text_attribute("pod", &(number % 10).to_string()),
+                text_attribute("zone", "a"),
             ];
             if number >= 10 {
                 attributes.reverse();
@@ -161,6 +162,7 @@ mod tests {
                 ..NumberDataPoint::default()
             }
         };
+
         let metric = |name: &str| Metric {
             name: name.to_owned(),
             data: Some(metric::Data::Gauge(Gauge {
@@ -184,7 +186,7 @@ mod tests {
     #[test]
     fn series_goes_to_one_backend() {
         let placement = BackendRing::new(["a", "b", "c"]);
-        let parts = RoutingKey::StreamId.split(Signal::Metrics, &request(), &placement);
+        let parts = RoutingKey::StreamId.split(Signal::Metrics, &sample_request(), &placement);
         assert!(parts.len() > 1, "{parts:?}");
         let mut owners = std::collections::BTreeMap::new();
         for part in &parts {
@@ -210,7 +212,7 @@ mod tests {
             (RoutingKey::Resource, 1),
             (RoutingKey::Service, 1),
         ] {
-            let parts = key.split(Signal::Metrics, &request(), &placement);
+            let parts = key.split(Signal::Metrics, &sample_request(), &placement);
             assert!(parts.len() <= most, "{key:?}");
             assert_eq!(parts.iter().map(|part| part.items).sum::<u64>(), 40);
         }

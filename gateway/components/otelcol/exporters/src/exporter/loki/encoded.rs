@@ -23,8 +23,8 @@ use protos::{
 };
 
 use super::{
-    ATTRIBUTES, COPIES, HINTS, LineFields, add_level, is_set, labels, line_format, loki_entry,
-    sanitized,
+    ATTRIBUTES, COPIES, HINTS, LineFields, add_level, is_set, line_format, loki_entry,
+    record_labels, sanitize_labels,
 };
 
 /// Limits the buffers, which are not charged to the memory budget.
@@ -128,6 +128,7 @@ impl<'a> EncodedConverter<'a> {
         if record.len() > RECORD_BYTES_MAX {
             return None;
         }
+
         self.key.clear();
         self.attributes.clear();
         let mut fields = RecordFields::default();
@@ -140,7 +141,7 @@ impl<'a> EncodedConverter<'a> {
                 // Protobuf merges the occurrences of a message field.
                 (5, _) => return None,
                 (ATTRIBUTES_FIELD, Value::Bytes(message)) => {
-                    self.attributes.push(attribute(message)?)
+                    self.attributes.push(read_attribute(message)?)
                 }
                 (8, Value::Fixed32(flags)) => fields.flags = flags,
                 (9, Value::Bytes(id)) => fields.trace_id = id,
@@ -149,6 +150,7 @@ impl<'a> EncodedConverter<'a> {
                 _ => {}
             }
         }
+
         let hinted = match self.attributes.iter().find(|pair| pair.key == ATTRIBUTES) {
             Some(hint) => string_value(hint.value).filter(|hint| hint.len() <= HINT_BYTES_MAX)?,
             None => "",
@@ -174,7 +176,8 @@ impl<'a> EncodedConverter<'a> {
     ) -> Result<(), Refusal> {
         let mut attributes = reduced.attributes.clone();
         add_level(reduced, &mut attributes);
-        let labels = labels(&attributes, self.resource);
+        let labels = record_labels(&attributes, self.resource);
+
         // A hash table has up to twice as many slots as entries, and is copied when it grows.
         let mut bytes = self.key.len() + 4 * size_of::<(Vec<u8>, LineTemplate)>();
         let template = match line_format(&attributes, self.resource).as_str() {
@@ -191,11 +194,12 @@ impl<'a> EncodedConverter<'a> {
                     let label_keys = labels.keys().cloned().collect();
                     Rc::new(LineLayout { label_keys, suffix })
                 });
-                LineTemplate::Json(Arc::new(sanitized(labels)), Rc::clone(layout))
+                LineTemplate::Json(Arc::new(sanitize_labels(labels)), Rc::clone(layout))
             }
-            "raw" => LineTemplate::Raw(Arc::new(sanitized(labels))),
+            "raw" => LineTemplate::Raw(Arc::new(sanitize_labels(labels))),
             _ => LineTemplate::OtherFormat,
         };
+
         if let LineTemplate::Json(labels, _) | LineTemplate::Raw(labels) = &template {
             memory.reserve(COPIES * labels.memory_size())?;
         }
@@ -213,7 +217,7 @@ impl<'a> EncodedConverter<'a> {
                 self.json.clear();
                 write_record(&mut self.json, fields, &mut self.attributes)?;
                 if layout.suffix != "}" {
-                    separate(&mut self.json);
+                    write_separator(&mut self.json);
                 }
                 (
                     labels,
@@ -228,8 +232,9 @@ impl<'a> EncodedConverter<'a> {
 }
 
 /// Reads a `KeyValue` that has exactly one value.
-fn attribute(message: &[u8]) -> Option<EncodedAttribute<'_>> {
-    let (mut key, mut value) = ("", None);
+fn read_attribute(message: &[u8]) -> Option<EncodedAttribute<'_>> {
+    let mut key = "";
+    let mut value = None;
     for field in Fields::new(message) {
         match (field.number, field.value) {
             (1, Value::Bytes(bytes)) => key = str::from_utf8(bytes).ok()?,
@@ -258,14 +263,14 @@ fn string_value(value: &[u8]) -> Option<&str> {
 }
 
 /// Appends a comma unless an object or array was just opened.
-fn separate(out: &mut String) {
+fn write_separator(out: &mut String) {
     if !out.ends_with(['{', '[']) {
         out.push(',');
     }
 }
 
 fn start_member(out: &mut String, name: &str) {
-    separate(out);
+    write_separator(out);
     out.push('"');
     out.push_str(name);
     out.push_str("\":");
@@ -290,6 +295,7 @@ fn write_record(
             out.push('"');
         }
     }
+
     if !fields.severity_text.is_empty() {
         start_member(out, "severity");
         go_json::push_text(out, fields.severity_text);
@@ -311,7 +317,7 @@ fn write_object(out: &mut String, attributes: &mut [EncodedAttribute<'_>]) -> Op
     out.push('{');
     for duplicates in attributes.chunk_by(|one, next| one.key == next.key) {
         let pair = duplicates.last()?;
-        separate(out);
+        write_separator(out);
         go_json::push_text(out, pair.key);
         out.push(':');
         write_value(out, pair.value)?;
@@ -332,14 +338,16 @@ fn write_value(out: &mut String, value: &[u8]) -> Option<()> {
         }
         (5, Value::Bytes(list)) => {
             out.push('[');
-            for element in elements(list) {
-                separate(out);
+            for element in list_elements(list) {
+                write_separator(out);
                 write_value(out, element)?;
             }
             out.push(']');
         }
         (6, Value::Bytes(list)) => {
-            let mut attributes = elements(list).map(attribute).collect::<Option<Vec<_>>>()?;
+            let mut attributes = list_elements(list)
+                .map(read_attribute)
+                .collect::<Option<Vec<_>>>()?;
             write_object(out, &mut attributes)?;
         }
         (7, Value::Bytes(bytes)) => go_json::push_text(out, &BASE64.encode(bytes)),
@@ -349,7 +357,7 @@ fn write_value(out: &mut String, value: &[u8]) -> Option<()> {
 }
 
 /// The elements of an `ArrayValue` or a `KeyValueList`.
-fn elements(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn list_elements(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     Fields::new(list)
         .filter(|field| field.number == 1)
         .filter_map(|field| field.value.bytes())

@@ -7,21 +7,25 @@ use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 
 /// Returns the names that are a key, or a dotted path into nested maps, with their values. If a path
 /// is ambiguous, the longest key wins.
-pub(super) fn attributes(
+pub(super) fn select_attributes(
     attributes: &[KeyValue],
     mut names: Vec<String>,
 ) -> impl Iterator<Item = (String, &AnyValue)> {
     names.sort_unstable();
     names.dedup();
     let mut paths: Vec<_> = names.into_iter().map(|name| (name, None)).collect();
-    resolve(attributes, &mut paths, 0);
+    resolve_paths(attributes, &mut paths, 0);
     paths
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
 }
 
 /// Sets the values of sorted paths whose first `offset` bytes lead to this map.
-fn resolve<'a>(map: &'a [KeyValue], paths: &mut [(String, Option<&'a AnyValue>)], offset: usize) {
+fn resolve_paths<'a>(
+    map: &'a [KeyValue],
+    paths: &mut [(String, Option<&'a AnyValue>)],
+    offset: usize,
+) {
     let mut inner_maps = Vec::new();
     for pair in map {
         let Some(value) = &pair.value else { continue };
@@ -38,7 +42,7 @@ fn resolve<'a>(map: &'a [KeyValue], paths: &mut [(String, Option<&'a AnyValue>)]
         let rest = &mut paths[start..];
         let count = rest.partition_point(|(path, _)| path[offset..].starts_with(prefix.as_str()));
         if count > 0 {
-            resolve(&inner.values, &mut rest[..count], offset + prefix.len());
+            resolve_paths(&inner.values, &mut rest[..count], offset + prefix.len());
         }
     }
 }
@@ -47,9 +51,9 @@ fn resolve<'a>(map: &'a [KeyValue], paths: &mut [(String, Option<&'a AnyValue>)]
 mod tests {
     use protos::otlp::common::v1::KeyValueList;
 
-    use super::{super::plain, *};
+    use super::{super::format_plain, *};
 
-    fn pair(key: &str, value: Value) -> KeyValue {
+    fn typed_attribute(key: &str, value: Value) -> KeyValue {
         KeyValue {
             key: key.to_owned(),
             value: Some(AnyValue { value: Some(value) }),
@@ -59,8 +63,8 @@ mod tests {
 
     #[test]
     fn paths_prefer_the_longest_key_and_may_have_many_dots() {
-        let number = |key, value| pair(key, Value::IntValue(value));
-        let map = |key, values| pair(key, Value::KvlistValue(KeyValueList { values }));
+        let number = |key, value| typed_attribute(key, Value::IntValue(value));
+        let map = |key, values| typed_attribute(key, Value::KvlistValue(KeyValueList { values }));
         let all = [
             map(
                 "a",
@@ -73,6 +77,7 @@ mod tests {
             number("a.x", 5),
             number("a.x", 6),
         ];
+
         let dots = "a.".repeat(1000);
         let names = [
             "a.é.d.e",
@@ -84,8 +89,8 @@ mod tests {
             "b",
             dots.as_str(),
         ];
-        let found: Vec<_> = attributes(&all, names.map(str::to_owned).into())
-            .map(|(name, value)| format!("{name}={}", plain(Some(value))))
+        let found: Vec<_> = select_attributes(&all, names.map(str::to_owned).into())
+            .map(|(name, value)| format!("{name}={}", format_plain(Some(value))))
             .collect();
         assert_eq!(found, ["a.x=5", "a.é.c=4", "a.é.d.e=3"]);
     }

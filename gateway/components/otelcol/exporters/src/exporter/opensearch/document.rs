@@ -14,31 +14,36 @@ use serde_json::{Value as Json, json};
 use crate::{
     item::ItemContext,
     value::{
-        JsonMap, hex_id, rfc3339, span_kind, span_status, text, to_json, to_map, without_empty,
+        JsonMap, format_rfc3339, hex_id, span_kind, span_status, to_json, to_map, to_text,
+        without_empty,
     },
 };
 
-pub(super) fn log(record: &LogRecord, attributes: &JsonMap, context: &ItemContext<'_>) -> Json {
+pub(super) fn log_document(
+    record: &LogRecord,
+    attributes: &JsonMap,
+    context: &ItemContext<'_>,
+) -> Json {
     let severity = json!({ "text": record.severity_text, "number": record.severity_number });
     without_empty(json!({
-        "@timestamp": rfc3339(context.log_time(record)),
-        "observedTimestamp": rfc3339(context.time(record.observed_time_unix_nano)),
-        "body": text(&to_json(record.body.as_ref())),
+        "@timestamp": format_rfc3339(context.log_time(record)),
+        "observedTimestamp": format_rfc3339(context.time(record.observed_time_unix_nano)),
+        "body": to_text(&to_json(record.body.as_ref())),
         "severity": without_empty(severity),
         "traceId": hex_id(&record.trace_id),
         "spanId": hex_id(&record.span_id),
         "eventName": record.event_name,
         "attributes": without_conflicts(attributes),
-        "resource": resource(context),
-        "instrumentationScope": scope(context),
+        "resource": resource_fields(context),
+        "instrumentationScope": scope_fields(context),
         "schemaUrl": context.scope_schema_url,
     }))
 }
 
-pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>) -> Json {
+pub(super) fn span_document(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>) -> Json {
     let event = |event: &Event| {
         json!({
-            "@timestamp": rfc3339(context.time(event.time_unix_nano)),
+            "@timestamp": format_rfc3339(context.time(event.time_unix_nano)),
             "name": event.name,
             "attributes": without_conflicts(&to_map(&event.attributes)),
             "droppedAttributesCount": event.dropped_attributes_count,
@@ -53,11 +58,12 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
             "droppedAttributesCount": link.dropped_attributes_count,
         }))
     };
+
     let (code, message) = span_status(span);
     json!({
-        "@timestamp": rfc3339(context.time(span.start_time_unix_nano)),
-        "startTime": rfc3339(span.start_time_unix_nano),
-        "endTime": rfc3339(span.end_time_unix_nano),
+        "@timestamp": format_rfc3339(context.time(span.start_time_unix_nano)),
+        "startTime": format_rfc3339(span.start_time_unix_nano),
+        "endTime": format_rfc3339(span.end_time_unix_nano),
         "traceId": hex_id(&span.trace_id),
         "spanId": hex_id(&span.span_id),
         "parentSpanId": hex_id(&span.parent_span_id),
@@ -71,14 +77,14 @@ pub(super) fn span(span: &Span, attributes: &JsonMap, context: &ItemContext<'_>)
         "droppedAttributesCount": span.dropped_attributes_count,
         "droppedEventsCount": span.dropped_events_count,
         "droppedLinksCount": span.dropped_links_count,
-        "resource": resource(context),
-        "instrumentationScope": scope(context),
+        "resource": resource_fields(context),
+        "instrumentationScope": scope_fields(context),
     })
 }
 
-fn resource(context: &ItemContext<'_>) -> JsonMap {
+fn resource_fields(context: &ItemContext<'_>) -> JsonMap {
     let attributes = context.resource.iter();
-    let strings = attributes.map(|(key, value)| (key.clone(), Json::from(text(value))));
+    let strings = attributes.map(|(key, value)| (key.clone(), Json::from(to_text(value))));
     without_conflicts(&strings.collect())
 }
 
@@ -98,7 +104,7 @@ fn without_conflicts(attributes: &JsonMap) -> JsonMap {
     attributes.iter().map(rename).collect()
 }
 
-fn scope(context: &ItemContext<'_>) -> Json {
+fn scope_fields(context: &ItemContext<'_>) -> Json {
     without_empty(json!({
         "name": context.scope.name,
         "version": context.scope.version,

@@ -5,7 +5,7 @@ use support::ArgumentError;
 use crate::{
     bulk::{check_index, index_part, routing_attribute},
     item::ItemContext,
-    value::{JsonMap, timestamp},
+    value::{JsonMap, to_timestamp},
 };
 
 /// The parts of a time format, with their `strftime` equivalents.
@@ -97,6 +97,6 @@ impl IndexTemplate {
             name.push_str(&index_part(value.unwrap_or(&self.fallback)));
             name.push_str(literal);
         }
-        format!("{name}{}", timestamp(time).strftime(&self.time_format))
+        format!("{name}{}", to_timestamp(time).strftime(&self.time_format))
     }
 }

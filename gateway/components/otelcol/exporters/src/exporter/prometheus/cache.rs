@@ -170,10 +170,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn info_series_are_rate_limited() {
         let cache = SeriesCache::new(false, 0);
-        let (mut first, mut second) = (
-            cache.begin(&Tenant::default()),
-            cache.begin(&Tenant::default()),
-        );
+        let mut first = cache.begin(&Tenant::default());
+        let mut second = cache.begin(&Tenant::default());
         assert!(first.is_due(b"a") && second.is_due(b"b"));
         assert!(!second.is_due(b"a"));
         // The request was rejected, so the next one writes the info series.

@@ -49,10 +49,11 @@ mod tests {
 
     use super::*;
 
-    fn request(samples: &[(&str, i64)]) -> Vec<u8> {
+    fn write_request(samples: &[(&str, i64)]) -> Vec<u8> {
         let mut writer = SeriesWriter::new();
         for (name, time) in samples {
-            let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+            let mut labels = LabelSet::new();
+            let mut encoded = Vec::new();
             labels.push("__name__", name);
             labels.encode(&mut encoded).unwrap();
             writer.sample(&encoded, 1.0, *time, None);
@@ -68,11 +69,11 @@ mod tests {
 
     #[test]
     fn request_is_sorted_only_if_a_series_is_out_of_order() {
-        let ordered = request(&[("a", 2), ("b", 1), ("a", 3)]);
+        let ordered = write_request(&[("a", 2), ("b", 1), ("a", 3)]);
         assert_eq!(sorted_by_time(ordered.clone()), ordered);
         assert_eq!(
-            sorted_by_time(request(&[("a", 3), ("b", 2), ("a", 1)])),
-            request(&[("a", 1), ("b", 2), ("a", 3)])
+            sorted_by_time(write_request(&[("a", 3), ("b", 2), ("a", 1)])),
+            write_request(&[("a", 1), ("b", 2), ("a", 3)])
         );
     }
 }

@@ -13,10 +13,15 @@ use protos::{
 use super::store::{FamilyType, SeriesPoint};
 
 /// Returns the labels and value of a series.
-pub(super) fn metric(kind: FamilyType, point: &SeriesPoint) -> Result<client::Metric, DecodeError> {
+pub(super) fn encode_metric(
+    kind: FamilyType,
+    point: &SeriesPoint,
+) -> Result<client::Metric, DecodeError> {
     let mut metric = client::Metric::decode(&*point.labels)?;
-    let (encoded, value) = (&*point.encoded, point.view().number().unwrap_or_default());
-    let start_timestamp = timestamp(point.view().start_time_unix_nano());
+    let encoded = &*point.encoded;
+    let value = point.view().number().unwrap_or_default();
+    let start_timestamp = convert_timestamp(point.view().start_time_unix_nano());
+
     match kind {
         FamilyType::Gauge => metric.gauge = Some(client::Number { value }),
         FamilyType::Untyped => metric.untyped = Some(client::Number { value }),
@@ -24,7 +29,7 @@ pub(super) fn metric(kind: FamilyType, point: &SeriesPoint) -> Result<client::Me
             let exemplar = otlp::NumberDataPoint::decode(encoded)?
                 .exemplars
                 .last()
-                .map(exemplar);
+                .map(convert_exemplar);
             metric.counter = Some(client::Counter {
                 value,
                 exemplar,
@@ -51,9 +56,9 @@ pub(super) fn metric(kind: FamilyType, point: &SeriesPoint) -> Result<client::Me
         }
         FamilyType::Histogram => {
             let histogram = if point.kind == MetricKind::Histogram {
-                classic(encoded)?
+                convert_classic(encoded)?
             } else {
-                native(encoded)?
+                convert_exponential(encoded)?
             };
             metric.histogram = Some(client::Histogram {
                 start_timestamp,
@@ -64,7 +69,7 @@ pub(super) fn metric(kind: FamilyType, point: &SeriesPoint) -> Result<client::Me
     Ok(metric)
 }
 
-fn classic(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
+fn convert_classic(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
     let point = otlp::HistogramDataPoint::decode(encoded)?;
     let counts = point.explicit_bounds.into_iter().zip(point.bucket_counts);
     let mut counts: Vec<_> = counts.filter(|(bound, _)| *bound < f64::INFINITY).collect();
@@ -74,14 +79,15 @@ fn classic(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
         cumulative_count,
         ..client::Bucket::default()
     };
-    let (mut bucket, mut below) = (Vec::<client::Bucket>::new(), 0u64);
+    let mut bucket = Vec::<client::Bucket>::new();
+    let mut below = 0u64;
     for (bound, count) in counts {
         below = below.saturating_add(count);
         bucket.pop_if(|last| last.upper_bound == bound);
         bucket.push(new(bound, below));
     }
     bucket.push(new(f64::INFINITY, point.count));
-    for exemplar in point.exemplars.iter().map(exemplar) {
+    for exemplar in point.exemplars.iter().map(convert_exemplar) {
         let index = bucket.partition_point(|bucket| bucket.upper_bound < exemplar.value);
         bucket[index].exemplar = Some(exemplar);
     }
@@ -93,7 +99,7 @@ fn classic(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
     })
 }
 
-fn native(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
+fn convert_exponential(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
     let point = otlp::ExponentialHistogramDataPoint::decode(encoded)?;
     let totals = client::Histogram {
         sample_count: point.count,
@@ -113,12 +119,12 @@ fn native(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
         negative_delta: buckets.negative_deltas,
         positive_span: buckets.positive_spans,
         positive_delta: buckets.positive_deltas,
-        exemplars: point.exemplars.iter().map(exemplar).collect(),
+        exemplars: point.exemplars.iter().map(convert_exemplar).collect(),
         ..totals
     })
 }
 
-fn exemplar(exemplar: &otlp::Exemplar) -> client::Exemplar {
+fn convert_exemplar(exemplar: &otlp::Exemplar) -> client::Exemplar {
     let trace = exemplar
         .trace_id
         .as_slice()
@@ -144,11 +150,11 @@ fn exemplar(exemplar: &otlp::Exemplar) -> client::Exemplar {
             Some(otlp::exemplar::Value::AsInt(value)) => value as f64,
             None => 0.0,
         },
-        timestamp: timestamp(exemplar.time_unix_nano),
+        timestamp: convert_timestamp(exemplar.time_unix_nano),
     }
 }
 
-fn timestamp(nanoseconds: u64) -> Option<client::Timestamp> {
+fn convert_timestamp(nanoseconds: u64) -> Option<client::Timestamp> {
     (nanoseconds > 0).then_some(client::Timestamp {
         seconds: (nanoseconds / 1_000_000_000) as i64,
         nanos: (nanoseconds % 1_000_000_000) as i32,

@@ -34,7 +34,7 @@ impl TranslationStrategy {
     pub(super) fn metric_name(self, namespace: &str, metric: Metric<'_>) -> Option<String> {
         let name = match self {
             Self::EscapeAndSuffix => escaped_with_suffixes(metric)?,
-            Self::EscapeOnly => words(metric.name(), ":_").join("_"),
+            Self::EscapeOnly => split_words(metric.name(), ":_").join("_"),
             Self::SuffixOnly => with_suffixes(metric),
             Self::Unchanged => metric.name().to_owned(),
         };
@@ -46,7 +46,7 @@ impl TranslationStrategy {
             name = format!("{namespace}_{name}");
         }
         if self.escapes() {
-            escape(&name, ":", "_")
+            escape_name(&name, ":", "_")
         } else {
             name
         }
@@ -55,7 +55,7 @@ impl TranslationStrategy {
     /// Returns the label name for an attribute key, or `None` if it is empty or reserved.
     pub(super) fn label_name(self, key: &str) -> Option<String> {
         let name = if self.escapes() {
-            escape(key, "", "key_")
+            escape_name(key, "", "key_")
         } else {
             key.to_owned()
         };
@@ -91,7 +91,7 @@ impl NameTranslator for RemoteWriteNames {
     /// Unlike an exposition, a request may have reserved labels such as `__replica__`.
     fn label_name(&self, key: &str) -> String {
         if self.strategy.escapes() {
-            escape(key, "", "key_")
+            escape_name(key, "", "key_")
         } else {
             key.to_owned()
         }
@@ -100,7 +100,7 @@ impl NameTranslator for RemoteWriteNames {
 
 /// Replaces characters other than ASCII letters, digits and `allowed` with underscores, and puts
 /// `prefix` before a leading digit.
-pub(super) fn escape(name: &str, allowed: &str, prefix: &str) -> String {
+pub(super) fn escape_name(name: &str, allowed: &str, prefix: &str) -> String {
     let mut escaped = name.replace(|character| is_special(character, allowed), "_");
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         escaped.insert_str(0, prefix);
@@ -118,14 +118,14 @@ fn is_special(character: char, allowed: &str) -> bool {
     !character.is_ascii_alphanumeric() && !allowed.contains(character)
 }
 
-fn words<'a>(name: &'a str, allowed: &str) -> Vec<&'a str> {
+fn split_words<'a>(name: &'a str, allowed: &str) -> Vec<&'a str> {
     name.split(|character| is_special(character, allowed))
         .filter(|word| !word.is_empty())
         .collect()
 }
 
 /// Returns the suffixes for the unit, its denominator and the type. Each may be empty.
-fn suffixes(metric: Metric<'_>) -> (String, String, &'static str) {
+fn name_suffixes(metric: Metric<'_>) -> (String, String, &'static str) {
     let (unit, mut per) = unit_words(metric.unit());
     if !per.is_empty() {
         per.insert_str(0, "per_");
@@ -139,8 +139,8 @@ fn suffixes(metric: Metric<'_>) -> (String, String, &'static str) {
 }
 
 fn escaped_with_suffixes(metric: Metric<'_>) -> Option<String> {
-    let (unit, per, kind) = suffixes(metric);
-    let mut words = words(metric.name(), ":");
+    let (unit, per, kind) = name_suffixes(metric);
+    let mut words = split_words(metric.name(), ":");
     words.first()?;
     if !words.contains(&unit.as_str()) {
         words.push(&unit);
@@ -152,7 +152,7 @@ fn escaped_with_suffixes(metric: Metric<'_>) -> Option<String> {
 }
 
 fn with_suffixes(metric: Metric<'_>) -> String {
-    let (unit, per, kind) = suffixes(metric);
+    let (unit, per, kind) = name_suffixes(metric);
     let mut name = metric.name();
     for suffix in [kind, per.as_str()]
         .into_iter()

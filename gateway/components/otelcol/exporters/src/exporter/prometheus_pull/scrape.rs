@@ -19,7 +19,7 @@ use protos::prometheus::{NAME, exposition::Format, messages::client};
 
 use super::{
     Arguments, message,
-    names::{escape, is_legacy},
+    names::{escape_name, is_legacy},
     store::{FamilySnapshot, FamilyType, SeriesPoint},
     text::TextEncoder,
 };
@@ -40,7 +40,7 @@ pub(super) struct ScrapeOptions {
 }
 
 /// Returns the acceptable entries of a header, split at semicolons, in order of preference.
-fn preferences(headers: &HeaderMap, name: HeaderName) -> Vec<Vec<&str>> {
+fn parse_preferences(headers: &HeaderMap, name: HeaderName) -> Vec<Vec<&str>> {
     let values = headers
         .get_all(name)
         .into_iter()
@@ -62,21 +62,23 @@ fn preferences(headers: &HeaderMap, name: HeaderName) -> Vec<Vec<&str>> {
 
 impl ScrapeOptions {
     pub(super) fn negotiate(headers: &HeaderMap, arguments: &Arguments) -> Self {
-        let chosen = preferences(headers, ACCEPT).into_iter().find_map(|entry| {
-            let format = match *entry.first()? {
-                "application/vnd.google.protobuf" if entry.contains(&"encoding=delimited") => {
-                    Format::Protobuf
-                }
-                "application/openmetrics-text" if arguments.enable_open_metrics => {
-                    Format::OpenMetrics
-                }
-                "text/plain" => Format::Text,
-                _ => return None,
-            };
-            Some((format, entry.contains(&"escaping=allow-utf-8")))
-        });
+        let chosen = parse_preferences(headers, ACCEPT)
+            .into_iter()
+            .find_map(|entry| {
+                let format = match *entry.first()? {
+                    "application/vnd.google.protobuf" if entry.contains(&"encoding=delimited") => {
+                        Format::Protobuf
+                    }
+                    "application/openmetrics-text" if arguments.enable_open_metrics => {
+                        Format::OpenMetrics
+                    }
+                    "text/plain" => Format::Text,
+                    _ => return None,
+                };
+                Some((format, entry.contains(&"escaping=allow-utf-8")))
+            });
         let (format, utf8_names) = chosen.unwrap_or((Format::Text, false));
-        let gzip = preferences(headers, ACCEPT_ENCODING)
+        let gzip = parse_preferences(headers, ACCEPT_ENCODING)
             .iter()
             .any(|entry| entry.contains(&"gzip"));
         Self {
@@ -125,13 +127,15 @@ impl ScrapeOptions {
         memory: &MemoryBudget,
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        let (mut out, open_metrics) = (BufWriter::new(out), self.format == Format::OpenMetrics);
+        let mut out = BufWriter::new(out);
+        let open_metrics = self.format == Format::OpenMetrics;
         for (info, series) in families {
             let name = if self.utf8_names {
                 info.name.clone()
             } else {
-                escape(&info.name, ":", "_")
+                escape_name(&info.name, ":", "_")
             };
+
             let metrics = series.iter().map(|point| self.metric(info.kind, point));
             if self.format == Format::Protobuf {
                 let header = client::MetricFamily {
@@ -153,6 +157,7 @@ impl ScrapeOptions {
                 }
             }
         }
+
         if open_metrics {
             out.write_all(b"# EOF\n")?;
         }
@@ -160,7 +165,7 @@ impl ScrapeOptions {
     }
 
     fn metric(self, kind: FamilyType, point: &SeriesPoint) -> io::Result<client::Metric> {
-        let mut metric = message::metric(kind, point).map_err(io::Error::other)?;
+        let mut metric = message::encode_metric(kind, point).map_err(io::Error::other)?;
         if self.timestamps {
             metric.timestamp_ms = (point.view().time_unix_nano() / 1_000_000) as i64;
         }
@@ -174,7 +179,7 @@ impl ScrapeOptions {
 /// Escapes label names and joins those that then collide, which would fail the whole scrape.
 fn escape_labels(labels: &mut Vec<client::LabelPair>) {
     for label in labels.iter_mut() {
-        label.name = escape(&label.name, "", "_");
+        label.name = escape_name(&label.name, "", "_");
     }
     labels.retain(|label| label.name != NAME);
     labels.sort_by(|a, b| a.name.cmp(&b.name));
@@ -193,7 +198,8 @@ fn write_protobuf(
     memory: &MemoryBudget,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let (mut family, mut field) = (ReservedBuffer::new(memory), Vec::new());
+    let mut family = ReservedBuffer::new(memory);
+    let mut field = Vec::new();
     family.write_all(&header.encode_to_vec())?;
     for metric in metrics {
         protos::write::bytes(&mut field, METRIC_FIELD, &metric?.encode_to_vec());

@@ -239,11 +239,13 @@ impl SeriesStore {
             mut point,
             delta,
         } = update;
+
         let stored = self.families.get(&info.name);
         let old = stored.and_then(|family| family.series.get(&key));
         if old.is_some_and(|old| old.tenant != *tenant) {
             return Err("tenant_conflict");
         }
+
         let reservation = self
             .reservation
             .get_or_insert_with(|| memory.empty_reservation(None));
@@ -255,13 +257,16 @@ impl SeriesStore {
             }
             return Ok(());
         }
+
         let mut size = reservation.bytes();
         match stored {
             None => size += info.size(),
             Some(family) if family.info.kind != info.kind => return Err("type_conflict"),
             Some(_) => {}
         }
-        let (is_new, mut deltas) = (old.is_none(), [delta.unwrap_or_default(); RECENT_DELTAS]);
+
+        let is_new = old.is_none();
+        let mut deltas = [delta.unwrap_or_default(); RECENT_DELTAS];
         if let Some(old) = old {
             let Some(next) = old.followed_by(point, delta)? else {
                 return Ok(());
@@ -275,6 +280,7 @@ impl SeriesStore {
             }
         }
         size += point.size();
+
         let limit = if is_new {
             limit_for_new_series(limit)
         } else {
@@ -287,6 +293,7 @@ impl SeriesStore {
         reservation.shrink_to(size);
         let tenant_bytes = self.tenant_bytes.entry(tenant.clone()).or_default();
         *tenant_bytes = *tenant_bytes + point.size() - old.map_or(0, |old| old.point.size());
+
         let family = self.families.entry(info.name.clone());
         let family = family.or_insert_with(|| StoredFamily {
             info,

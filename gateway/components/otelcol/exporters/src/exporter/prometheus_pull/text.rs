@@ -35,10 +35,8 @@ impl TextEncoder<'_> {
             (FamilyType::Summary, ..) => (self.name, "summary"),
             (FamilyType::Histogram, ..) => (self.name, "histogram"),
         };
-        let (name, help) = (
-            quoted_name(name, "_:"),
-            escaped(&info.help, self.open_metrics),
-        );
+        let name = quoted_name(name, "_:");
+        let help = escape_text(&info.help, self.open_metrics);
         writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}")
     }
 
@@ -46,7 +44,7 @@ impl TextEncoder<'_> {
         let labels: Vec<_> = metric
             .label
             .iter()
-            .map(|label| pair(&label.name, &label.value))
+            .map(|label| format_label(&label.name, &label.value))
             .collect();
         let labels = labels.join(",");
         // OpenMetrics allows no exemplars on the `unknown` type, and Prometheus 2 fails the scrape.
@@ -56,6 +54,7 @@ impl TextEncoder<'_> {
                 self.series(suffix, &labels, bound)?;
                 self.value(value, metric.timestamp_ms, exemplar)
             };
+
         if let Some(number) = metric.gauge.or(metric.untyped) {
             write("", None, number.value, None)?;
         }
@@ -63,6 +62,7 @@ impl TextEncoder<'_> {
             let exemplar = counter.exemplar.as_ref().filter(|_| is_counter);
             write("", None, counter.value, exemplar)?;
         }
+
         if let Some(summary) = &metric.summary {
             for quantile in &summary.quantile {
                 write(
@@ -75,6 +75,7 @@ impl TextEncoder<'_> {
             write("_sum", None, summary.sample_sum, None)?;
             write("_count", None, summary.sample_count as f64, None)?;
         }
+
         if let Some(histogram) = &metric.histogram {
             let count = histogram.sample_count as f64;
             for bucket in &histogram.bucket {
@@ -102,7 +103,8 @@ impl TextEncoder<'_> {
         } else {
             (&*name, "")
         };
-        let bound = bound.map(|(name, value)| pair(name, &number(value, self.open_metrics)));
+        let bound =
+            bound.map(|(name, value)| format_label(name, &format_number(value, self.open_metrics)));
         let mut parts = vec![inside, labels, bound.as_deref().unwrap_or_default()];
         parts.retain(|part| !part.is_empty());
         if parts.is_empty() {
@@ -118,7 +120,7 @@ impl TextEncoder<'_> {
         milliseconds: i64,
         exemplar: Option<&Exemplar>,
     ) -> io::Result<()> {
-        write!(self.out, " {}", number(value, false))?;
+        write!(self.out, " {}", format_number(value, false))?;
         match milliseconds {
             0 => {}
             _ if self.open_metrics => write!(
@@ -129,17 +131,18 @@ impl TextEncoder<'_> {
             )?,
             _ => write!(self.out, " {milliseconds}")?,
         }
+
         if let Some(exemplar) = exemplar.filter(|it| self.open_metrics && !it.label.is_empty()) {
             let labels: Vec<_> = exemplar
                 .label
                 .iter()
-                .map(|label| pair(&label.name, &label.value))
+                .map(|label| format_label(&label.name, &label.value))
                 .collect();
             write!(
                 self.out,
                 " # {{{}}} {}",
                 labels.join(","),
-                number(exemplar.value, false)
+                format_number(exemplar.value, false)
             )?;
             if let Some(time) = exemplar.timestamp {
                 write!(self.out, " {}.{:03}", time.seconds, time.nanos / 1_000_000)?;
@@ -150,7 +153,7 @@ impl TextEncoder<'_> {
 }
 
 /// Formats a number as Go's client does. Prometheus 2 stores `le` and `quantile` as written.
-fn number(value: f64, with_decimal_point: bool) -> String {
+fn format_number(value: f64, with_decimal_point: bool) -> String {
     let mut text = String::new();
     format_float(&mut text, value);
     if !with_decimal_point && text.ends_with(".0") {
@@ -159,19 +162,23 @@ fn number(value: f64, with_decimal_point: bool) -> String {
     text
 }
 
-fn pair(name: &str, value: &str) -> String {
-    format!("{}=\"{}\"", quoted_name(name, "_"), escaped(value, true))
+fn format_label(name: &str, value: &str) -> String {
+    format!(
+        "{}=\"{}\"",
+        quoted_name(name, "_"),
+        escape_text(value, true)
+    )
 }
 
 fn quoted_name(name: &str, allowed: &str) -> String {
     if is_legacy(name, allowed) {
         name.to_owned()
     } else {
-        format!("\"{}\"", escaped(name, true))
+        format!("\"{}\"", escape_text(name, true))
     }
 }
 
-fn escaped(text: &str, quotes: bool) -> String {
+fn escape_text(text: &str, quotes: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

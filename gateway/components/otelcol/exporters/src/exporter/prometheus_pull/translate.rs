@@ -121,13 +121,14 @@ impl TranslationSettings {
             dropped: DropCounts::new(),
             reservation: memory,
         };
+
         for resource in resources(body) {
             let before = request.updates.len();
             let identity = self.identity(resource, tenant.bare_name());
             let source = hash_attributes(resource);
-            let of_resource = self.resource_labels(resource, &identity);
+            let resource_labels = self.resource_labels(resource, &identity);
             for scope in resource.scopes() {
-                let shared = of_resource
+                let shared = resource_labels
                     .clone()
                     .and_then(|labels| self.with_scope(labels, scope));
                 for metric in scope.entries().map(Metric::new) {
@@ -139,6 +140,7 @@ impl TranslationSettings {
                     }
                 }
             }
+
             if request.updates.len() > before
                 && let Some(update) = self.target_info(resource, identity)
             {
@@ -165,6 +167,7 @@ impl TranslationSettings {
             .collect();
         // Some clients send the newest point first.
         points.sort_by_cached_key(|point| point.time_unix_nano());
+
         for point in points {
             let delta = is_delta.then(|| xxh3_64_with_seed(point.bytes(), source));
             match family
@@ -210,6 +213,7 @@ impl TranslationSettings {
             (Some(MetricKind::Summary), _) => FamilyType::Summary,
             _ => return Err("temporality"),
         };
+
         let name = self
             .strategy()
             .metric_name(&self.namespace, metric)
@@ -247,7 +251,7 @@ impl TranslationSettings {
             .fields()
             .filter(|field| field.number != kind.attributes());
         Ok(SeriesPoint {
-            labels: encode(limited(labels)?),
+            labels: encode_labels(check_label_size(labels)?),
             kind,
             encoded: fields.flat_map(|field| field.raw).copied().collect(),
         })
@@ -315,7 +319,7 @@ impl TranslationSettings {
         };
         labels.extend(identity.clone());
         labels.extend(self.const_labels.clone());
-        limited(labels)
+        check_label_size(labels)
     }
 
     fn with_scope(&self, of_resource: LabelMap, scope: Scope<'_>) -> Result<LabelMap, DropReason> {
@@ -331,7 +335,7 @@ impl TranslationSettings {
             labels.insert(format!("otel_scope_{name}"), value.to_owned());
         }
         labels.extend(of_resource);
-        limited(labels)
+        check_label_size(labels)
     }
 
     /// The series is keyed by `identity` alone, because a second one would break joins on it.
@@ -344,6 +348,7 @@ impl TranslationSettings {
             .filter(|attribute| !IDENTIFYING.contains(&attribute.key));
         let mut labels = self.labels("", others).ok()?;
         labels.extend(identity.clone());
+
         let one = NumberDataPoint {
             value: Some(number_data_point::Value::AsInt(1)),
             ..NumberDataPoint::default()
@@ -357,9 +362,9 @@ impl TranslationSettings {
                 help: "Target metadata".to_owned(),
                 kind: FamilyType::Gauge,
             }),
-            key: encode(identity),
+            key: encode_labels(identity),
             point: SeriesPoint {
-                labels: encode(limited(labels).ok()?),
+                labels: encode_labels(check_label_size(labels).ok()?),
                 kind: MetricKind::Gauge,
                 encoded: one.encode_to_vec().into(),
             },
@@ -377,7 +382,7 @@ fn hash_attributes(resource: Resource<'_>) -> u64 {
     hasher.digest()
 }
 
-fn limited(labels: LabelMap) -> Result<LabelMap, DropReason> {
+fn check_label_size(labels: LabelMap) -> Result<LabelMap, DropReason> {
     let bytes: usize = labels
         .iter()
         .map(|(name, value)| name.len() + value.len())
@@ -388,7 +393,7 @@ fn limited(labels: LabelMap) -> Result<LabelMap, DropReason> {
 }
 
 /// Encodes labels without the empty ones, which Prometheus treats as absent.
-fn encode(labels: LabelMap) -> Arc<[u8]> {
+fn encode_labels(labels: LabelMap) -> Arc<[u8]> {
     let present = labels.into_iter().filter(|(_, value)| !value.is_empty());
     let label = present
         .map(|(name, value)| client::LabelPair { name, value })

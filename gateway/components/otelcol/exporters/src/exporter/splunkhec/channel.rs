@@ -72,7 +72,8 @@ impl ChannelPool {
 
     pub(super) fn acquire(&self, client: &PostClient) -> Result<AckChannel, DeliveryVerdict> {
         let idle = self.idle.lock().pop();
-        let (id, mut headers) = (idle.unwrap_or_else(Uuid::new_v4), client.headers.clone());
+        let id = idle.unwrap_or_else(Uuid::new_v4);
+        let mut headers = client.headers.clone();
         let value = HeaderValue::from_str(&id.to_string()).map_err(busy)?;
         headers.entry("x-splunk-request-channel").or_insert(value);
         Ok(AckChannel {
@@ -102,6 +103,7 @@ impl ChannelPool {
             self.idle.lock().push(channel.id);
             return;
         }
+
         let cause = match &last_poll {
             Ok(()) => "a load balancer needs sticky sessions and client.cookies",
             Err(verdict) => verdict.message(),

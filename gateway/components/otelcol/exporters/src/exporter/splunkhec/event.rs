@@ -18,7 +18,10 @@ use crate::{
     point::PointValues,
     records::EncodeError,
     tenant::enforce_tenant,
-    value::{JsonMap, float, hex_id, span_kind, span_status, text, to_json, to_map, without_empty},
+    value::{
+        JsonMap, float_to_json, hex_id, span_kind, span_status, to_json, to_map, to_text,
+        without_empty,
+    },
 };
 
 /// The attribute in which the HEC receiver keeps a client's token. It must not be indexed.
@@ -29,16 +32,16 @@ const FLATTENED_NAME_BYTES_MAX: usize = 256;
 
 type EventSink<'a> = &'a mut dyn FnMut(String) -> Result<(), EncodeError>;
 
-pub(super) fn encode(
+pub(super) fn encode_item(
     arguments: &Arguments,
     context: &ItemContext<'_>,
     item: OtlpItem<'_>,
     emit: EventSink<'_>,
 ) -> Result<(), EncodeError> {
     match item {
-        OtlpItem::Log(record) => emit(log(arguments, context, record)?),
+        OtlpItem::Log(record) => emit(log_event(arguments, context, record)?),
         OtlpItem::Span(span) => {
-            let mut event = envelope(
+            let mut event = event_envelope(
                 arguments,
                 context,
                 &JsonMap::new(),
@@ -54,13 +57,14 @@ pub(super) fn encode(
 }
 
 /// An event's time, metadata and fields.
-fn envelope(
+fn event_envelope(
     arguments: &Arguments,
     context: &ItemContext<'_>,
     attributes: &JsonMap,
     time: u64,
 ) -> Json {
-    let (keys, splunk) = (&arguments.otel_attrs_to_hec_metadata, &arguments.splunk);
+    let keys = &arguments.otel_attrs_to_hec_metadata;
+    let splunk = &arguments.splunk;
     let mut event = without_empty(json!({
         "time": (context.time(time).saturating_add(500_000) / 1_000_000) as f64 / 1e3,
         "host": "unknown",
@@ -77,9 +81,9 @@ fn envelope(
     let mut fields = JsonMap::new();
     for (key, value) in context.resource.iter().chain(attributes) {
         if let Some((name, _)) = metadata.iter().find(|(_, attribute)| *attribute == key) {
-            event[*name] = text(value).into();
+            event[*name] = to_text(value).into();
         } else if key != TOKEN_ATTRIBUTE {
-            flatten(key, value, &mut fields);
+            flatten_field(key, value, &mut fields);
         }
     }
     event["fields"] = fields.into();
@@ -95,29 +99,30 @@ fn envelope(
 }
 
 /// Splunk rejects fields that are nested.
-fn flatten(name: &str, value: &Json, fields: &mut JsonMap) {
+fn flatten_field(name: &str, value: &Json, fields: &mut JsonMap) {
     let is_nested = |value: &Json| value.is_array() || value.is_object();
     let value = match value {
         Json::Null => return,
         Json::Object(members) if name.len() <= FLATTENED_NAME_BYTES_MAX => {
             for (key, member) in members {
-                flatten(&format!("{name}.{key}"), member, fields);
+                flatten_field(&format!("{name}.{key}"), member, fields);
             }
             return;
         }
         Json::Array(elements) if !elements.iter().any(is_nested) => value.clone(),
-        Json::Array(_) | Json::Object(_) => text(value).into(),
+        Json::Array(_) | Json::Object(_) => to_text(value).into(),
         _ => value.clone(),
     };
     fields.insert(name.to_owned(), value);
 }
 
-fn log(
+fn log_event(
     arguments: &Arguments,
     context: &ItemContext<'_>,
     record: &LogRecord,
 ) -> Result<String, EncodeError> {
-    let (splunk, mut body) = (&arguments.splunk, to_json(record.body.as_ref()));
+    let splunk = &arguments.splunk;
+    let mut body = to_json(record.body.as_ref());
     let is_enabled = if context.scope.name == "otel.profiling" {
         splunk.profiling_data_enabled
     } else {
@@ -126,6 +131,7 @@ fn log(
     if !is_enabled {
         return Err(EncodeError::Filtered);
     }
+
     // HEC requires a body, but an OpenTelemetry event can consist of only a name and attributes.
     if body.is_null() {
         let mut attributes = to_map(&record.attributes);
@@ -138,9 +144,10 @@ fn log(
         return Err(EncodeError::NoValue);
     }
     if splunk.export_raw {
-        return Ok(text(&body).into_owned());
+        return Ok(to_text(&body).into_owned());
     }
-    let mut event = envelope(
+
+    let mut event = event_envelope(
         arguments,
         context,
         &to_map(&record.attributes),
@@ -163,6 +170,7 @@ fn log(
             event["fields"][name] = value;
         }
     }
+
     // Splunk extracts the fields of a JSON event at search time.
     enforce_tenant(
         &mut body,
@@ -208,7 +216,7 @@ fn metric_events(
     emit: EventSink<'_>,
 ) -> Result<(), EncodeError> {
     let values = PointValues::decode(point)?;
-    let mut base = envelope(
+    let mut base = event_envelope(
         arguments,
         context,
         &values.attributes,
@@ -221,6 +229,7 @@ fn metric_events(
         MetricKind::Summary => "Summary",
         MetricKind::Histogram | MetricKind::ExponentialHistogram => "Histogram",
     });
+
     let mut measure = |suffix: &str, dimension: Option<(&str, &str)>, value: Json| {
         let mut event = base.clone();
         if let Some((key, bound)) = dimension {
@@ -229,12 +238,13 @@ fn metric_events(
         event["fields"][format!("metric_name:{name}{suffix}")] = value;
         emit(event.to_string())
     };
+
     if let Some(number) = values.number {
         measure("", None, number)?;
     }
     for (statistic, value) in values.statistics {
         if matches!(statistic, "count" | "sum") {
-            measure(&format!("_{statistic}"), None, float(value))?;
+            measure(&format!("_{statistic}"), None, float_to_json(value))?;
         }
     }
     for (bound, value) in values.distribution {
@@ -242,10 +252,14 @@ fn metric_events(
             measure(
                 &format!("_{bound}"),
                 Some(("qt", bound.as_str())),
-                float(value),
+                float_to_json(value),
             )?;
         } else {
-            measure("_bucket", Some(("le", bound.as_str())), float(value))?;
+            measure(
+                "_bucket",
+                Some(("le", bound.as_str())),
+                float_to_json(value),
+            )?;
         }
     }
     Ok(())

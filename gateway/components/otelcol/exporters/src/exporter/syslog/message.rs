@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 use super::SyslogProtocol;
 use crate::{
     item::ItemContext,
-    value::{text, timestamp, to_json, to_map},
+    value::{to_json, to_map, to_text, to_timestamp},
 };
 
 /// `local4`, which is the Collector's default.
@@ -15,22 +15,21 @@ const DEFAULT_FACILITY: u8 = 20;
 const PRIORITY_MAX: u8 = 191;
 
 /// Formats a message without a delimiter. The length limits are those of RFC 5424.
-pub(super) fn format(
+pub(super) fn format_message(
     protocol: SyslogProtocol,
     record: &LogRecord,
     context: &ItemContext<'_>,
 ) -> String {
-    let (attributes, time) = (
-        Json::from(to_map(&record.attributes)),
-        timestamp(context.log_time(record)),
-    );
-    let number = |key: &str| text(&attributes[key]).parse::<u8>().ok();
+    let attributes = Json::from(to_map(&record.attributes));
+    let time = to_timestamp(context.log_time(record));
+    let number = |key: &str| to_text(&attributes[key]).parse::<u8>().ok();
     let field = |key: &str, resource_key: &str, length_max: usize| {
         let value = attributes
             .get(key)
             .or_else(|| context.resource.get(resource_key));
-        token(&text(value.unwrap_or(&Json::Null)), length_max)
+        header_token(&to_text(value.unwrap_or(&Json::Null)), length_max)
     };
+
     let priority = number("priority")
         .filter(|priority| *priority <= PRIORITY_MAX)
         .unwrap_or(DEFAULT_FACILITY * 8 + map_severity(record.severity_number));
@@ -40,7 +39,7 @@ pub(super) fn format(
     let header = match protocol {
         SyslogProtocol::Rfc5424 => {
             let version = number("version").unwrap_or(1).max(1);
-            let id = token(&text(&attributes["msg_id"]), 32);
+            let id = header_token(&to_text(&attributes["msg_id"]), 32);
             let data = structured_data(&attributes["structured_data"]);
             format!("<{priority}>{version} {time:.6} {host} {app} {process} {id} {data}")
         }
@@ -56,8 +55,9 @@ pub(super) fn format(
             )
         }
     };
+
     let body = to_json(record.body.as_ref());
-    let message = text(attributes.get("message").unwrap_or(&body));
+    let message = to_text(attributes.get("message").unwrap_or(&body));
     match message.trim_end_matches(['\r', '\n']) {
         "" => header,
         message => format!("{header} {message}"),
@@ -77,7 +77,7 @@ fn map_severity(severity_number: i32) -> u8 {
 }
 
 /// A header field, which must be printable ASCII without spaces.
-fn token(value: &str, length_max: usize) -> String {
+fn header_token(value: &str, length_max: usize) -> String {
     let value = if value.is_empty() { "-" } else { value };
     let printable = |character: char| {
         if character.is_ascii_graphic() {
@@ -90,13 +90,13 @@ fn token(value: &str, length_max: usize) -> String {
 }
 
 fn structured_data(elements: &Json) -> String {
-    let name = |name: &str| token(name, 32).replace(['=', ']', '"'], "_");
+    let name = |name: &str| header_token(name, 32).replace(['=', ']', '"'], "_");
     let mut data = String::new();
     for (id, parameters) in elements.as_object().into_iter().flatten() {
         data.push('[');
         data.push_str(&name(id));
         for (key, value) in parameters.as_object().into_iter().flatten() {
-            let value = text(value)
+            let value = to_text(value)
                 .replace('\\', "\\\\")
                 .replace('"', "\\\"")
                 .replace(']', "\\]");

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     item::ItemContext,
     records::EncodeError,
-    value::{hex_id, span_duration, span_kind, span_status, text, to_map, without_empty},
+    value::{hex_id, span_duration, span_kind, span_status, to_map, to_text, without_empty},
 };
 
 /// The resource attributes that can name the service, in order of preference.
@@ -54,28 +54,32 @@ impl<'a> ZipkinSpan<'a> {
                 "the span has no valid trace ID or span ID",
             ));
         }
-        let mut tags = tags(span, context);
+
+        let mut tags = span_tags(span, context);
         let mut service = default_service.to_owned();
         if let Some((key, name)) = SERVICE_KEYS
             .iter()
             .find_map(|key| context.resource.get_key_value(*key))
         {
-            service = text(name).into_owned();
+            service = to_text(name).into_owned();
             tags.remove(key);
             if key != SERVICE_KEYS[0] {
                 tags.insert("otlp.service.name.source".to_owned(), key.clone());
             }
         }
+
         let local = ZipkinEndpoint {
             service,
-            address: extract(&mut tags, &["network.local.address", "net.host.ip"]),
-            port: extract(&mut tags, &["net.host.port"]).unwrap_or(0),
+            address: take_tag(&mut tags, &["network.local.address", "net.host.ip"]),
+            port: take_tag(&mut tags, &["net.host.port"]).unwrap_or(0),
         };
         let remote = ZipkinEndpoint {
-            service: extract(&mut tags, &["service.peer.name", "peer.service"]).unwrap_or_default(),
-            address: extract(&mut tags, &["network.peer.address", "net.peer.ip"]),
-            port: extract(&mut tags, &["net.peer.port"]).unwrap_or(0),
+            service: take_tag(&mut tags, &["service.peer.name", "peer.service"])
+                .unwrap_or_default(),
+            address: take_tag(&mut tags, &["network.peer.address", "net.peer.ip"]),
+            port: take_tag(&mut tags, &["net.peer.port"]).unwrap_or(0),
         };
+
         let kind = KINDS
             .iter()
             .position(|kind| kind.eq_ignore_ascii_case(span_kind(span)));
@@ -95,8 +99,7 @@ impl<'a> ZipkinSpan<'a> {
 
     pub(super) fn to_json(&self) -> Json {
         let span = self.span;
-        let event =
-            |event: &Event| json!({ "timestamp": self.time_of(event), "value": annotation(event) });
+        let event = |event: &Event| json!({ "timestamp": self.time_of(event), "value": event_annotation(event) });
         without_empty(json!({
             "traceId": hex_id(&span.trace_id),
             "parentId": hex_id(&span.parent_span_id),
@@ -114,7 +117,8 @@ impl<'a> ZipkinSpan<'a> {
 
     /// Encodes a `zipkin.proto3.ListOfSpans` with this span.
     pub(super) fn to_protobuf(&self) -> Vec<u8> {
-        let (span, mut out) = (self.span, Vec::new());
+        let span = self.span;
+        let mut out = Vec::new();
         write::bytes(&mut out, 1, &span.trace_id);
         if !hex_id(&span.parent_span_id).is_empty() {
             write::bytes(&mut out, 2, &span.parent_span_id);
@@ -129,7 +133,7 @@ impl<'a> ZipkinSpan<'a> {
         for event in &span.events {
             let mut entry = Vec::new();
             write::fixed64(&mut entry, 1, self.time_of(event));
-            write::bytes(&mut entry, 2, annotation(event).as_bytes());
+            write::bytes(&mut entry, 2, event_annotation(event).as_bytes());
             write::bytes(&mut out, 10, &entry);
         }
         for (key, value) in &self.tags {
@@ -176,7 +180,7 @@ impl ZipkinEndpoint {
 }
 
 /// Removes and returns the first of these tags that has a valid value.
-fn extract<T: std::str::FromStr>(tags: &mut Tags, keys: &[&str]) -> Option<T> {
+fn take_tag<T: std::str::FromStr>(tags: &mut Tags, keys: &[&str]) -> Option<T> {
     keys.iter().find_map(|key| {
         let value = tags.get(*key)?.parse().ok()?;
         tags.remove(*key);
@@ -184,7 +188,7 @@ fn extract<T: std::str::FromStr>(tags: &mut Tags, keys: &[&str]) -> Option<T> {
     })
 }
 
-fn tags(span: &Span, context: &ItemContext<'_>) -> Tags {
+fn span_tags(span: &Span, context: &ItemContext<'_>) -> Tags {
     let own = to_map(&span.attributes);
     let attributes = context
         .resource
@@ -192,10 +196,11 @@ fn tags(span: &Span, context: &ItemContext<'_>) -> Tags {
         .chain(&context.scope_attributes)
         .chain(&own);
     let mut tags: Tags = attributes
-        .map(|(key, value)| (key.clone(), text(value).into_owned()))
+        .map(|(key, value)| (key.clone(), to_text(value).into_owned()))
         .collect();
     // Zipkin shows a span as failed if it has this tag with any value.
     tags.remove("error");
+
     let (code, error, description) = match span_status(span) {
         ("Error", message) => ("ERROR", "true", message),
         ("Ok", message) => ("OK", "", message),
@@ -219,10 +224,13 @@ fn tags(span: &Span, context: &ItemContext<'_>) -> Tags {
             tags.insert(key.to_owned(), value.to_owned());
         }
     }
+
     for (index, link) in span.links.iter().enumerate() {
-        let (trace, id) = (hex_id(&link.trace_id), hex_id(&link.span_id));
+        let trace = hex_id(&link.trace_id);
+        let id = hex_id(&link.span_id);
         let attributes = Json::from(to_map(&link.attributes));
-        let (state, dropped) = (&link.trace_state, link.dropped_attributes_count);
+        let state = &link.trace_state;
+        let dropped = link.dropped_attributes_count;
         tags.insert(
             format!("otlp.link.{index}"),
             format!("{trace}|{id}|{state}|{attributes}|{dropped}"),
@@ -231,8 +239,9 @@ fn tags(span: &Span, context: &ItemContext<'_>) -> Tags {
     tags
 }
 
-fn annotation(event: &Event) -> String {
-    let (name, dropped) = (&event.name, event.dropped_attributes_count);
+fn event_annotation(event: &Event) -> String {
+    let name = &event.name;
+    let dropped = event.dropped_attributes_count;
     if event.attributes.is_empty() && dropped == 0 {
         return name.clone();
     }

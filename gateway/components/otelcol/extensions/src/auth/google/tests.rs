@@ -38,7 +38,7 @@ D2gNGU07GgOfjoTWxd4rAAn+BipkDpkXOzSb1RON3TC1O/wLF9Z+xOpAm02Pr9+G\n\
 -----END PRIVATE KEY-----\n";
 
 /// Issues a token that encodes the request, so that tests can check it.
-async fn answer(request: Request) -> String {
+async fn mock_response(request: Request) -> String {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let body = String::from_utf8(body.to_vec()).unwrap();
@@ -49,6 +49,7 @@ async fn answer(request: Request) -> String {
             .map_or("", |(_, value)| value)
             .to_owned()
     };
+
     let claims = URL_SAFE_NO_PAD.encode("{\"exp\": 4000000000}");
     let token = match head.uri.path() {
         "/token" if !field("assertion").is_empty() => {
@@ -56,13 +57,13 @@ async fn answer(request: Request) -> String {
                 .replace("%2E", ".")
                 .replace("%2D", "-")
                 .replace("%5F", "_");
-            let said = assertion.split('.').nth(1).unwrap();
-            let said: serde_json::Value =
-                serde_json::from_slice(&URL_SAFE_NO_PAD.decode(said).unwrap()).unwrap();
-            if said["target_audience"] == "me" {
+            let payload = assertion.split('.').nth(1).unwrap();
+            let payload: serde_json::Value =
+                serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap();
+            if payload["target_audience"] == "me" {
                 return format!("{{\"id_token\": \"id.{claims}.signature\"}}");
             }
-            format!("account-{}", said["scope"].as_str().unwrap())
+            format!("account-{}", payload["scope"].as_str().unwrap())
         }
         "/token" => format!("user-{}", field("refresh_token")),
         "/exchange" => format!("other-{}", field("subject_token")),
@@ -82,6 +83,7 @@ async fn answer(request: Request) -> String {
         },
         path => panic!("{path}"),
     };
+
     format!("{{\"access_token\": \"{token}\", \"expires_in\": 3600}}")
 }
 
@@ -90,10 +92,10 @@ async fn all_credential_types_yield_tokens() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let server = format!("http://{address}");
-    let router = Router::new().fallback(any(answer));
+    let router = Router::new().fallback(any(mock_response));
     let serving = tokio::spawn(async move { axum::serve(listener, router).await });
-    let folder = tempfile::tempdir().unwrap();
-    let subject = folder.path().join("subject");
+    let directory = tempfile::tempdir().unwrap();
+    let subject = directory.path().join("subject");
     std::fs::write(&subject, "{\"t\": \"jwt\"}").unwrap();
 
     let account = serde_json::json!({
@@ -152,20 +154,20 @@ async fn all_credential_types_yield_tokens() {
             format!("Bearer machine.{claims}.signature machine-project -"),
         ),
     ] {
-        let path = folder.path().join("credentials");
+        let path = directory.path().join("credentials");
         std::fs::write(&path, file.map(ToString::to_string).unwrap_or_default()).unwrap();
-        let bank = TokenSource::new(|name| match name {
+        let source = TokenSource::new(|name| match name {
             "GOOGLE_APPLICATION_CREDENTIALS" => file.map(|_| path.display().to_string()),
             "GCE_METADATA_HOST" => Some(address.clone()),
             _ => None,
         });
-        let holder = TokenCache::new(decode(arguments).unwrap(), bank.unwrap());
+        let cache = TokenCache::new(decode(arguments).unwrap(), source.unwrap());
         let mut headers = HeaderMap::new();
-        holder
+        cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap_err();
-        assert!(holder.renew().await > SystemTime::now());
-        holder
+        assert!(cache.renew().await > SystemTime::now());
+        cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap();
         let text = |name: &str| {
@@ -181,8 +183,8 @@ async fn all_credential_types_yield_tokens() {
 
 #[tokio::test]
 async fn invalid_credentials_are_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("credentials");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("credentials");
     for (content, expected) in [
         ("nonsense", "JSON"),
         (
@@ -197,17 +199,18 @@ async fn invalid_credentials_are_reported() {
         ),
     ] {
         std::fs::write(&path, content).unwrap();
-        let bank = TokenSource::new(|name| {
+        let source = TokenSource::new(|name| {
             (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| path.display().to_string())
         });
-        let holder = TokenCache::new(decode("").unwrap(), bank.unwrap());
-        holder.renew().await;
-        let wrong = holder
+        let cache = TokenCache::new(decode("").unwrap(), source.unwrap());
+        cache.renew().await;
+        let error = cache
             .apply(&RequestMetadata::default(), &mut HeaderMap::new())
             .unwrap_err()
             .to_string();
-        assert!(wrong.contains(expected), "{wrong}");
+        assert!(error.contains(expected), "{error}");
     }
-    let wrong = decode::<Arguments>("token_type = \"id_token\"").unwrap_err();
-    assert!(wrong.contains("audience"), "{wrong}");
+
+    let error = decode::<Arguments>("token_type = \"id_token\"").unwrap_err();
+    assert!(error.contains("audience"), "{error}");
 }

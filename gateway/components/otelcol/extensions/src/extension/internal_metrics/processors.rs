@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use engine::{batch::Signal, ledger::LedgerAccount};
 use protos::prometheus::MetricKind;
 
-use super::{Arguments, grouped, samples::InternalSample};
+use super::{Arguments, group_accounts, samples::InternalSample};
 
 /// Corten's counter, the Collector's name for it, and its help text.
 const ITEM_COUNTERS: [(&str, &str, &str); 2] = [
@@ -96,7 +96,9 @@ impl Arguments {
         accounts: &'a [LedgerAccount],
         samples: &mut Vec<InternalSample<'a>>,
     ) {
-        for ((filter, signal), accounts) in grouped(accounts, "processor", &self.processor_names) {
+        for ((filter, signal), accounts) in
+            group_accounts(accounts, "processor", &self.processor_names)
+        {
             let name = match signal {
                 Signal::Logs => "processor_filter_logs_filtered",
                 Signal::Metrics => "processor_filter_datapoints_filtered",

@@ -41,7 +41,7 @@ pub(super) fn to_otlp(mut samples: Vec<InternalSample<'_>>, instance: &str) -> O
     let now = clock::nanoseconds();
     let metrics = samples
         .chunk_by(|a, b| a.name == b.name)
-        .map(|family| metric(family, now))
+        .map(|family| to_metric(family, now))
         .collect();
     let attributes = vec![
         string_attribute("service.name", "corten"),
@@ -68,7 +68,7 @@ pub(super) fn to_otlp(mut samples: Vec<InternalSample<'_>>, instance: &str) -> O
 }
 
 /// The points have no start time, because the item counters are older than the process.
-fn metric(family: &[InternalSample<'_>], now: u64) -> Metric {
+fn to_metric(family: &[InternalSample<'_>], now: u64) -> Metric {
     let point = |sample: &InternalSample<'_>| NumberDataPoint {
         attributes: sample
             .labels
@@ -79,7 +79,8 @@ fn metric(family: &[InternalSample<'_>], now: u64) -> Metric {
         value: Some(Value::AsDouble(sample.value)),
         ..NumberDataPoint::default()
     };
-    let (first, data_points) = (&family[0], family.iter().map(point).collect());
+    let first = &family[0];
+    let data_points = family.iter().map(point).collect();
     let data = match first.kind {
         MetricKind::Counter => Data::Sum(Sum {
             data_points,

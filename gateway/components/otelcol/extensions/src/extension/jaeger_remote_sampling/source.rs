@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use support::blocks::{
     http_client::{HttpClient, HttpClientArguments, url},
-    polled_url::polls,
+    polled_url::poll_timer,
 };
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ impl StrategySource {
         }
         let file = &self.file;
         let text = match url(file) {
-            Ok(url) => fetch(&url).await?,
+            Ok(url) => fetch_document(&url).await?,
             Err(_) => {
                 let text = tokio::fs::read(file).await;
                 text.map_err(|error| format!("failed to read {file}: {error}"))?
@@ -112,7 +112,8 @@ impl StrategySource {
         if self.file.is_empty() || self.reload_interval.is_zero() {
             return pending().await;
         }
-        let (mut polls, mut last) = (polls(self.reload_interval), None);
+        let mut polls = poll_timer(self.reload_interval);
+        let mut last = None;
         loop {
             polls.tick().await;
             match self.document().await {
@@ -136,13 +137,13 @@ impl StrategySource {
     }
 }
 
-async fn fetch(url: &Uri) -> Result<Bytes, ComponentError> {
+async fn fetch_document(url: &Uri) -> Result<Bytes, ComponentError> {
     let client = HttpClient::new(&HttpClientArguments::default())?;
-    let answer = client
+    let response = client
         .get_whole(url, &HeaderMap::new(), TIMEOUT, DOCUMENT_BYTES_MAX)
         .await?;
-    match answer.status() {
-        StatusCode::OK => Ok(answer.into_body()),
+    match response.status() {
+        StatusCode::OK => Ok(response.into_body()),
         status => Err(format!("{url} returned {status}").into()),
     }
 }
@@ -172,23 +173,21 @@ impl RemoteStrategyClient {
         if let Some(strategy) = self.cached(&service) {
             return Ok(strategy);
         }
-        let question = StrategyRequest {
+        let request = StrategyRequest {
             service: service.clone(),
         };
-        let message = vec![self.codec.compress(&question.encode_to_vec())];
-        let (method, nobody) = (
-            PathAndQuery::from_static(METHOD),
-            RequestMetadata::default(),
-        );
-        let answer = self
+        let message = vec![self.codec.compress(&request.encode_to_vec())];
+        let method = PathAndQuery::from_static(METHOD);
+        let metadata = RequestMetadata::default();
+        let response = self
             .backend
-            .call(method, self.codec, message, &nobody)
+            .call(method, self.codec, message, &metadata)
             .await?;
-        let answer = answer.map_err(|fault| match fault {
+        let response = response.map_err(|fault| match fault {
             CallError::Status(status) => format!("{}: {}", status.code(), status.message()),
             CallError::NoAnswer(fault) => fault.to_string(),
         })?;
-        let strategy = SamplingStrategy::decode(answer);
+        let strategy = SamplingStrategy::decode(response);
         let strategy = strategy.context("invalid strategy in the response")?;
         self.remember(service, &strategy);
         Ok(strategy)

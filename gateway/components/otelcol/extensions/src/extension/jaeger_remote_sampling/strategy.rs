@@ -96,6 +96,7 @@ impl SamplingStrategy {
                 "perOperationStrategies": rules.collect::<Vec<_>>(),
             })
         });
+
         let parts = [
             ("strategyType", Some(kind.into())),
             ("probabilisticSampling", share(&self.share)),
@@ -125,19 +126,19 @@ impl StrategyDocument {
     pub(super) fn read(text: &[u8]) -> Result<Self, ComponentError> {
         let invalid = "is not a valid strategies document";
         let document: Json = serde_json::from_slice(text).context(invalid)?;
-        Self::of(&document).context(invalid)
+        Self::from_json(&document).context(invalid)
     }
 
-    fn of(document: &Json) -> Result<Self, ComponentError> {
-        let others = match part(document, "default_strategy")? {
-            Some(strategy) => service(strategy)?,
+    fn from_json(document: &Json) -> Result<Self, ComponentError> {
+        let others = match object_member(document, "default_strategy")? {
+            Some(strategy) => parse_service(strategy)?,
             None => SamplingStrategy::share(DEFAULT_PROBABILITY),
         };
         let mut services = HashMap::new();
-        for strategy in list(document, "service_strategies")? {
-            let mut found = service(strategy)?;
-            inherit(&mut found, &others);
-            services.insert(text(strategy, "service")?.to_owned(), found);
+        for strategy in list_member(document, "service_strategies")? {
+            let mut found = parse_service(strategy)?;
+            inherit_operations(&mut found, &others);
+            services.insert(text_member(strategy, "service")?.to_owned(), found);
         }
         Ok(Self { others, services })
     }
@@ -150,7 +151,7 @@ impl StrategyDocument {
 
 /// Adds the default per-operation rules that a service does not override. A purely rate-limited
 /// service inherits none.
-fn inherit(service: &mut SamplingStrategy, others: &SamplingStrategy) {
+fn inherit_operations(service: &mut SamplingStrategy, others: &SamplingStrategy) {
     let Some(usual) = &others.operations else {
         return;
     };
@@ -173,9 +174,9 @@ fn inherit(service: &mut SamplingStrategy, others: &SamplingStrategy) {
     }
 }
 
-fn service(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
-    let mut found = rule(strategy)?;
-    let rules = list(strategy, "operation_strategies")?;
+fn parse_service(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
+    let mut found = parse_rule(strategy)?;
+    let rules = list_member(strategy, "operation_strategies")?;
     if rules.is_empty() {
         return Ok(found);
     }
@@ -184,7 +185,8 @@ fn service(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
         ..PerOperationStrategies::default()
     };
     for strategy in rules {
-        let (name, share) = (text(strategy, "operation")?, rule(strategy)?.share);
+        let name = text_member(strategy, "operation")?;
+        let share = parse_rule(strategy)?.share;
         if share.is_none() {
             tracing::warn!(
                 operation = name,
@@ -200,14 +202,14 @@ fn service(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
     Ok(found)
 }
 
-fn rule(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
+fn parse_rule(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
     let parameter = match &strategy["param"] {
         Json::Null => 0.0,
         parameter => parameter
             .as_f64()
             .ok_or_else(|| format!("param must be a number, not {parameter}"))?,
     };
-    Ok(match text(strategy, "type")? {
+    Ok(match text_member(strategy, "type")? {
         "probabilistic" => SamplingStrategy::share(parameter),
         "ratelimiting" => SamplingStrategy {
             kind: StrategyKind::RateLimiting.into(),
@@ -228,7 +230,7 @@ fn rule(strategy: &Json) -> Result<SamplingStrategy, ComponentError> {
 }
 
 /// Returns an optional member that must be an object.
-fn part<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, ComponentError> {
+fn object_member<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, ComponentError> {
     match &object[name] {
         Json::Null if object.is_object() || object.is_null() => Ok(None),
         part if part.is_object() => Ok(Some(part)),
@@ -236,7 +238,7 @@ fn part<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, ComponentE
     }
 }
 
-fn list<'a>(object: &'a Json, name: &str) -> Result<&'a [Json], ComponentError> {
+fn list_member<'a>(object: &'a Json, name: &str) -> Result<&'a [Json], ComponentError> {
     match &object[name] {
         Json::Null => Ok(&[]),
         Json::Array(parts) if parts.iter().all(Json::is_object) => Ok(parts),
@@ -244,7 +246,7 @@ fn list<'a>(object: &'a Json, name: &str) -> Result<&'a [Json], ComponentError> 
     }
 }
 
-fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, ComponentError> {
+fn text_member<'a>(object: &'a Json, name: &str) -> Result<&'a str, ComponentError> {
     match &object[name] {
         Json::Null => Ok(""),
         Json::String(text) => Ok(text),
@@ -278,7 +280,7 @@ mod tests {
         ]
     }"#;
 
-    fn operations(others: f64, rules: &[(&str, f64)]) -> Json {
+    fn operations_json(others: f64, rules: &[(&str, f64)]) -> Json {
         let rules = rules.iter().map(|(name, share)| {
             json!({"operation": name, "probabilisticSampling": {"samplingRate": share}})
         });
@@ -290,7 +292,7 @@ mod tests {
         })
     }
 
-    fn shares(share: f64, operations: Json) -> Json {
+    fn probabilistic_json(share: f64, operations: Json) -> Json {
         json!({
             "strategyType": "PROBABILISTIC",
             "probabilisticSampling": {"samplingRate": share},
@@ -307,16 +309,28 @@ mod tests {
         });
         let usual = [("/health", 0.0), ("/pay", 1.0)];
         for (service, expected) in [
-            ("other", shares(0.5, operations(0.5, &usual))),
-            ("shop", shares(0.8, operations(0.8, &usual))),
+            (
+                "other",
+                probabilistic_json(0.5, operations_json(0.5, &usual)),
+            ),
+            (
+                "shop",
+                probabilistic_json(0.8, operations_json(0.8, &usual)),
+            ),
             ("till", rate),
             (
                 "cart",
-                shares(0.1, operations(0.1, &[("/pay", 0.2), ("/health", 0.0)])),
+                probabilistic_json(
+                    0.1,
+                    operations_json(0.1, &[("/pay", 0.2), ("/health", 0.0)]),
+                ),
             ),
             (
                 "odd",
-                shares(DEFAULT_PROBABILITY, operations(DEFAULT_PROBABILITY, &usual)),
+                probabilistic_json(
+                    DEFAULT_PROBABILITY,
+                    operations_json(DEFAULT_PROBABILITY, &usual),
+                ),
             ),
         ] {
             let strategy = document.strategy(service);

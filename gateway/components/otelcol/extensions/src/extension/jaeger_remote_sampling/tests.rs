@@ -14,18 +14,18 @@ use super::*;
 const SHOP: &str =
     r#"{"service_strategies": [{"service": "shop", "type": "ratelimiting", "param": 7}]}"#;
 
-async fn send(
+async fn send_request(
     http: &HttpServerBlock,
     provider: &StrategyProvider,
     request: http::request::Builder,
 ) -> (StatusCode, Bytes) {
     let (head, ()) = request.body(()).unwrap().into_parts();
-    let answer = http.handler().unwrap().respond(&head, provider).await;
-    let (head, body) = answer.into_parts();
+    let response = http.handler().unwrap().respond(&head, provider).await;
+    let (head, body) = response.into_parts();
     (head.status, body.collect().await.unwrap().to_bytes())
 }
 
-fn arguments(text: &str) -> Arguments {
+fn decode_arguments(text: &str) -> Arguments {
     decode(text).unwrap()
 }
 
@@ -37,11 +37,11 @@ async fn proxies_remote_strategies() {
     let text = format!("grpc {{ endpoint = \"{address}\" }}\nsource {{ content = `{SHOP}` }}");
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.extension.jaeger_remote_sampling.first", services);
-    let first = Arc::new(Component::build(arguments(&text), ctx).unwrap());
+    let first = Arc::new(Component::build(decode_arguments(&text), ctx).unwrap());
     let stop = CancellationToken::new();
     let running = tokio::spawn(first.run(stop.clone()));
 
-    let second = arguments(&format!(
+    let second = decode_arguments(&format!(
         "http {{ }}\n\
          source {{\n\
          reload_interval = \"1m\"\n\
@@ -50,24 +50,27 @@ async fn proxies_remote_strategies() {
     ));
     let provider = StrategyProvider::Remote(Box::new(second.source.remote().unwrap().unwrap()));
     let http = second.http.unwrap();
-    let question = || Request::get("/sampling?service=shop");
-    let (status, answer) = send(&http, &provider, question()).await;
+    let request = || Request::get("/sampling?service=shop");
+    let (status, body) = send_request(&http, &provider, request()).await;
     let expected = json!({
         "strategyType": "RATE_LIMITING",
         "rateLimitingSampling": {"maxTracesPerSecond": 7},
     });
-    assert_eq!(status, StatusCode::OK, "{answer:?}");
-    assert_eq!(serde_json::from_slice::<Json>(&answer).unwrap(), expected);
+    assert_eq!(status, StatusCode::OK, "{body:?}");
+    assert_eq!(serde_json::from_slice::<Json>(&body).unwrap(), expected);
 
     // The response is cached.
     stop.cancel();
     running.await.unwrap().unwrap();
-    assert_eq!(send(&http, &provider, question()).await, (status, answer));
+    assert_eq!(
+        send_request(&http, &provider, request()).await,
+        (status, body)
+    );
 }
 
 #[tokio::test]
 async fn rejects_invalid_requests() {
-    let Arguments { http, source, .. } = arguments(&format!(
+    let Arguments { http, source, .. } = decode_arguments(&format!(
         "http {{ cors {{ allowed_origins = [\"http://shop\"] }} }}\nsource {{ content = `{SHOP}` }}"
     ));
     let http = http.unwrap();
@@ -83,15 +86,19 @@ async fn rejects_invalid_requests() {
             StatusCode::METHOD_NOT_ALLOWED,
         ),
     ] {
-        let asked = format!("{request:?}");
-        assert_eq!(send(&http, &provider, request).await.0, expected, "{asked}");
+        let description = format!("{request:?}");
+        assert_eq!(
+            send_request(&http, &provider, request).await.0,
+            expected,
+            "{description}"
+        );
     }
 }
 
 #[tokio::test]
 async fn reloads_file_and_ignores_invalid_content() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("strategies.json");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("strategies.json");
     let source: StrategySource = decode(&format!(
         "file = \"{}\"\nreload_interval = \"1ms\"",
         file.display()
@@ -105,9 +112,11 @@ async fn reloads_file_and_ignores_invalid_content() {
             .to_string()
             .contains("failed to read")
     );
+
     fs::write(&file, "{}").unwrap();
     let current = ArcSwap::from_pointee(source.document().await.unwrap());
     let before = current.load().strategy("shop");
+
     fs::write(&file, "no document").unwrap();
     let changed = async {
         tokio::time::sleep(Duration::from_millis(5)).await;

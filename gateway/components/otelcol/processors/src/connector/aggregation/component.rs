@@ -57,9 +57,11 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let output = arguments.output().outputs(&ctx);
         let output = Arc::new(
-            support::tenant_admission::guard(&ctx, output.of(Signal::Metrics).clone()).generated(),
+            support::tenant_admission::guard(&ctx, output.for_signal(Signal::Metrics).clone())
+                .generated(),
         );
-        let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
+        let settings = arguments.settings(&ctx);
+        let interval = arguments.interval();
         Ok(Self {
             aggregation: SpanAggregation::new(&ctx, settings, interval, output),
             ctx,

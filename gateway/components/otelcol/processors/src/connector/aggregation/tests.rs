@@ -112,7 +112,8 @@ impl Consumer for RecordingOutput {
                 .iter()
                 .map(|(name, _)| name)
                 .collect();
-            let (tenant, headers) = (&batch.context.tenant, headers.join(","));
+            let tenant = &batch.context.tenant;
+            let headers = headers.join(",");
             let taken = format!("{tenant}|{headers}|{}={count}", metric.name);
             self.taken.lock().push(taken);
             Ok(StagedWrites::nothing())
@@ -138,11 +139,11 @@ struct AggregationFixture {
 
 impl AggregationFixture {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         Self {
-            ctx: ctx(&folder),
+            ctx: test_context(&directory),
             output: Arc::default(),
-            folder,
+            folder: directory,
         }
     }
 
@@ -151,7 +152,7 @@ impl AggregationFixture {
         instance.running.abort();
         assert!(instance.running.await.unwrap_err().is_cancelled());
         self.ctx.services().wal().clone().close();
-        self.ctx = ctx(&self.folder);
+        self.ctx = test_context(&self.folder);
     }
 
     /// Advances the clock until the next flush.
@@ -179,7 +180,8 @@ impl AggregationFixture {
         ));
         let stop = CancellationToken::new();
         let running = tokio::spawn({
-            let (aggregation, stop) = (aggregation.clone(), stop.clone());
+            let aggregation = aggregation.clone();
+            let stop = stop.clone();
             async move { aggregation.run(stop).await }
         });
         TestInstance {
@@ -191,9 +193,9 @@ impl AggregationFixture {
     }
 }
 
-fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
+fn test_context(directory: &tempfile::TempDir) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-    services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+    services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 
@@ -212,7 +214,7 @@ struct TestInstance {
     running: JoinHandle<Result<(), ComponentError>>,
 }
 
-fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
+fn tenant_batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
     let headers = headers.iter();
     let headers = headers.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let otlp = OtlpPayload::plain(Signal::Traces, 1, Bytes::from_static(b"\x0a\x00"));
@@ -228,7 +230,9 @@ fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
 impl TestInstance {
     /// Submits a request and waits until it is durable.
     async fn count(&self, tenant: &str, headers: &[(&str, &str)]) {
-        let taken = self.intake.submit(&self.input, batch(tenant, headers));
+        let taken = self
+            .intake
+            .submit(&self.input, tenant_batch(tenant, headers));
         taken.await.unwrap();
     }
 
@@ -243,7 +247,13 @@ async fn only_durable_spans_are_counted_and_flushed_on_stop() {
     let fixture = AggregationFixture::new();
     let instance = fixture.instance("requests");
     // A batch that is staged but never committed.
-    drop(instance.input.consume(batch("a", &[])).await.unwrap());
+    drop(
+        instance
+            .input
+            .consume(tenant_batch("a", &[]))
+            .await
+            .unwrap(),
+    );
     instance.count("a", &[]).await;
     instance.count("b", &[("x-one", "1"), ("x-two", "2")]).await;
     instance.count("b", &[("x-one", "1"), ("x-two", "3")]).await;

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn slow_or_idle_exporter_has_not_failed() {
-        let (mut progress, start) = (QueueProgress::default(), Instant::now());
+        let mut progress = QueueProgress::default();
+        let start = Instant::now();
         for (step, (pending, delivered)) in
             (0_u32..).zip([(900, 0), (950, 1), (0, 951), (0, 951), (5, 951)])
         {
@@ -82,8 +83,10 @@ mod tests {
 
     #[test]
     fn failed_exporter_gets_one_test_request_once_its_queue_is_empty() {
-        let (mut progress, start) = (QueueProgress::default(), Instant::now());
-        let (failed, due) = (start + TIMEOUT, start + TIMEOUT + RETRY);
+        let mut progress = QueueProgress::default();
+        let start = Instant::now();
+        let failed = start + TIMEOUT;
+        let due = start + TIMEOUT + RETRY;
         assert!(!progress.observe(5, 7, 3, start, TIMEOUT));
         assert!(progress.observe(5, 7, 3, failed, TIMEOUT));
         assert!(!progress.admits(due, RETRY));
@@ -98,7 +101,8 @@ mod tests {
 
     #[test]
     fn exporter_that_only_drops_data_has_failed() {
-        let (mut progress, now) = (QueueProgress::default(), Instant::now());
+        let mut progress = QueueProgress::default();
+        let now = Instant::now();
         for (delivered, abandoned, has_failed) in
             [(0, 5, false), (1, 6, false), (1, 7, true), (2, 7, false)]
         {

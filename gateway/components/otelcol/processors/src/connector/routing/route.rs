@@ -8,7 +8,7 @@ use engine::{
 use otelcol_shared::{
     ProfilesOutputBlock,
     output::SignalRouter,
-    statements::{ErrorMode, pattern, sentence},
+    statements::{ErrorMode, join_errors, pattern},
 };
 use ottl::{ConditionFilter, ConditionSequence, ContextLevel, StatementError};
 use protos::Signal;
@@ -155,7 +155,7 @@ impl RouteBlock {
             .into_iter()
             .map(batch::Signal::from)
             .chain([batch::Signal::Profiles])
-            .filter(|signal| drops || !output.of(*signal).is_empty());
+            .filter(|signal| drops || !output.for_signal(*signal).is_empty());
         let compile = |signal| {
             Ok(CompiledRoute {
                 signal,

@@ -76,14 +76,14 @@ impl TenantJournals {
     ///
     /// # Errors
     /// Fails if the WAL is unavailable.
-    pub(super) async fn of(
+    pub(super) async fn for_tenant(
         &self,
         ctx: &ComponentContext,
         tenant: &Tenant,
         deltas: &Arc<Mutex<DeltaState>>,
     ) -> Result<CumulativeJournal, Refusal> {
-        let place = self.0.lock().entry(tenant.clone()).or_default().clone();
-        let journal = place.get_or_try_init(|| async {
+        let cell = self.0.lock().entry(tenant.clone()).or_default().clone();
+        let journal = cell.get_or_try_init(|| async {
             let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (mut latest, _) = journal.read().await?;
             latest.forget(journal.stale_before.get());
@@ -123,7 +123,7 @@ impl TenantJournals {
             .is_some()
         {
             let all: Vec<_> = self.0.lock().values().cloned().collect();
-            for journal in all.iter().filter_map(|place| place.get()) {
+            for journal in all.iter().filter_map(|cell| cell.get()) {
                 let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
                 if let Err(error) = journal.merge(ctx.services().wal(), before).await {
@@ -141,12 +141,13 @@ impl CumulativeJournal {
             signal: Signal::Metrics,
             tenant: tenant.clone(),
         };
-        let (log, name) = (ctx.services().wal().clone(), key.journal_name(ctx.id()));
+        let wal = ctx.services().wal().clone();
+        let name = key.journal_name(ctx.id());
         // Creating a queue does an fsync.
         let opened = tokio::task::spawn_blocking(move || {
-            let queue = log.queue(&name, wal::QueueLimits::default())?;
-            let stale_before = log.tally(&format!("stale:{name}"))?;
-            Ok::<_, wal::Error>((queue, log.tally(&name)?, stale_before))
+            let queue = wal.queue(&name, wal::QueueLimits::default())?;
+            let stale_before = wal.tally(&format!("stale:{name}"))?;
+            Ok::<_, wal::Error>((queue, wal.tally(&name)?, stale_before))
         });
         let opened = opened.await.map_err(|error| error.to_string())?;
         let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;
@@ -178,14 +179,14 @@ impl CumulativeJournal {
         if totals.is_empty() {
             return StagedWrites::nothing();
         }
-        StagedWrites::append(self.queue.clone(), record(tenant, totals))
+        StagedWrites::append(self.queue.clone(), journal_record(tenant, totals))
     }
 
     /// Commits a record.
     pub(super) async fn append(&self, wal: &wal::Wal, values: Bytes) -> Result<(), ComponentError> {
         let append = wal::Append {
             queues: (&self.queue).into(),
-            record: record(&self.key.tenant, values),
+            record: journal_record(&self.key.tenant, values),
         };
         wal.commit(vec![append])
             .await
@@ -195,7 +196,8 @@ impl CumulativeJournal {
 
     /// Returns the last data point of each series, and the positions of all records.
     async fn read(&self) -> Result<(StoredValues, Vec<wal::Position>), ComponentError> {
-        let (mut latest, mut records) = (StoredValues::default(), Vec::new());
+        let mut latest = StoredValues::default();
+        let mut records = Vec::new();
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {
@@ -212,7 +214,7 @@ impl CumulativeJournal {
     }
 
     /// Compacts all records into one, dropping data points older than `before`.
-    async fn merge(&self, log: &wal::Wal, before: u64) -> Result<(), ComponentError> {
+    async fn merge(&self, wal: &wal::Wal, before: u64) -> Result<(), ComponentError> {
         if self.queue.pending_records() < 2 {
             return Ok(());
         }
@@ -220,7 +222,7 @@ impl CumulativeJournal {
         latest.forget(before);
         let totals = latest.encode();
         if !totals.is_empty() {
-            self.append(log, totals.into()).await?;
+            self.append(wal, totals.into()).await?;
         }
         for position in records {
             self.queue.ack(position, wal::Outcome::Delivered);
@@ -241,7 +243,7 @@ fn without_unknown_fields(request: Bytes) -> Bytes {
 }
 
 /// The record has an item count of 0, because its data points are counted in the output.
-fn record(tenant: &Tenant, totals: Bytes) -> wal::Record {
+fn journal_record(tenant: &Tenant, totals: Bytes) -> wal::Record {
     let context = BatchContext {
         tenant: tenant.clone(),
         ..BatchContext::default()
@@ -256,7 +258,7 @@ mod tests {
     use super::*;
     use crate::processor::points::{CUMULATIVE, metrics, point, shown, sum};
 
-    fn totals(names: &[&str], value: i64, time: u64) -> Bytes {
+    fn encode_totals(names: &[&str], value: i64, time: u64) -> Bytes {
         let all = names.iter().map(|name| {
             let points = vec![point(&[], value, time)];
             sum(name, CUMULATIVE, true, points)
@@ -271,15 +273,17 @@ mod tests {
 
     #[tokio::test]
     async fn compaction_keeps_last_value_per_series() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
-        let (log, tenant) = (services.wal(), Tenant::default());
+        let wal = services.wal();
+        let tenant = Tenant::default();
         let journal = CumulativeJournal::open(&ctx, &tenant).await.unwrap();
+
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
-            let staged = journal.stage(&tenant, totals(names, value, value as u64));
+            let staged = journal.stage(&tenant, encode_totals(names, value, value as u64));
             let appends = staged
                 .appends
                 .into_iter()
@@ -287,24 +291,26 @@ mod tests {
                     queues: (&queue).into(),
                     record,
                 });
-            log.commit(appends.collect()).await.unwrap();
+            wal.commit(appends.collect()).await.unwrap();
         }
+
         for (before, expected) in [(0, "a{}=3@3 b{}=1@1"), (2, "a{}=3@3 b{}=1@1")] {
-            journal.merge(log, before).await.unwrap();
+            journal.merge(wal, before).await.unwrap();
             let (latest, records) = journal.read().await.unwrap();
             assert_eq!(
                 (shown(&latest.encode()), records.len()),
                 (expected.to_owned(), 1)
             );
         }
-        let staged = journal.stage(&tenant, totals(&["a"], 4, 4));
+
+        let staged = journal.stage(&tenant, encode_totals(&["a"], 4, 4));
         let (queue, record) = staged.appends.into_iter().next().unwrap();
         let append = wal::Append {
             queues: (&queue).into(),
             record,
         };
-        log.commit(vec![append]).await.unwrap();
-        journal.merge(log, 2).await.unwrap();
+        wal.commit(vec![append]).await.unwrap();
+        journal.merge(wal, 2).await.unwrap();
         let (latest, _) = journal.read().await.unwrap();
         assert_eq!(shown(&latest.encode()), "a{}=4@4", "b has expired");
     }

@@ -28,16 +28,16 @@ impl Fixture {
         Self::over(tempfile::tempdir().unwrap(), arguments)
     }
 
-    fn over(folder: tempfile::TempDir, arguments: &str) -> Self {
+    fn over(directory: tempfile::TempDir, arguments: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services);
         let output = Arc::<RecordingOutput>::default();
         Self {
-            component: build(arguments, &ctx, &output),
+            component: build_component(arguments, &ctx, &output),
             ctx,
             output,
-            folder,
+            folder: directory,
         }
     }
 
@@ -54,12 +54,16 @@ impl Fixture {
     }
 }
 
-fn build(arguments: &str, ctx: &ComponentContext, output: &Arc<RecordingOutput>) -> Component {
+fn build_component(
+    arguments: &str,
+    ctx: &ComponentContext,
+    output: &Arc<RecordingOutput>,
+) -> Component {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     Component::new(&arguments, ctx.clone(), output.clone()).unwrap()
 }
 
-fn total(name: &str, value: i64, time: u64) -> Batch {
+fn total_batch(name: &str, value: i64, time: u64) -> Batch {
     metrics(vec![sum(
         name,
         CUMULATIVE,
@@ -71,38 +75,56 @@ fn total(name: &str, value: i64, time: u64) -> Batch {
 #[tokio::test]
 async fn refused_increase_is_included_in_next_delta() {
     let mut fixture = Fixture::new("");
-    assert_eq!(fixture.send(total("a", 3, 1)).await.unwrap(), "");
-    assert_eq!(fixture.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
+    assert_eq!(fixture.send(total_batch("a", 3, 1)).await.unwrap(), "");
+    assert_eq!(
+        fixture.send(total_batch("a", 5, 2)).await.unwrap(),
+        "a{}=+2@2"
+    );
     fixture.output.is_full.store(true, Ordering::Relaxed);
-    fixture.send(total("a", 9, 3)).await.unwrap_err();
+    fixture.send(total_batch("a", 9, 3)).await.unwrap_err();
     fixture.output.is_full.store(false, Ordering::Relaxed);
-    assert_eq!(fixture.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
+    assert_eq!(
+        fixture.send(total_batch("a", 10, 4)).await.unwrap(),
+        "a{}=+5@4"
+    );
     // Tenants have separate baselines.
-    let mut other = total("a", 20, 5);
+    let mut other = total_batch("a", 20, 5);
     other.context = BatchContext {
         tenant: Tenant::new("other").unwrap(),
         ..BatchContext::default()
     };
     assert_eq!(fixture.send(other).await.unwrap(), "");
     // Baselines survive a reload, until they expire.
-    fixture.component = build("initial_value = \"keep\"", &fixture.ctx, &fixture.output);
-    assert_eq!(fixture.send(total("a", 11, 6)).await.unwrap(), "a{}=+1@6");
+    fixture.component = build_component("initial_value = \"keep\"", &fixture.ctx, &fixture.output);
+    assert_eq!(
+        fixture.send(total_batch("a", 11, 6)).await.unwrap(),
+        "a{}=+1@6"
+    );
     fixture.component.state.tenants.forget(7);
     assert!(fixture.component.state.tenants.is_empty());
-    assert_eq!(fixture.send(total("a", 12, 8)).await.unwrap(), "a{}=+12@8");
+    assert_eq!(
+        fixture.send(total_batch("a", 12, 8)).await.unwrap(),
+        "a{}=+12@8"
+    );
 }
 
 #[tokio::test]
 async fn restart_neither_loses_nor_double_counts() {
     let fixture = Fixture::new("");
-    assert_eq!(fixture.send(total("a", 3, 1)).await.unwrap(), "");
+    assert_eq!(fixture.send(total_batch("a", 3, 1)).await.unwrap(), "");
     let fixture = fixture.again("");
-    assert_eq!(fixture.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
+    assert_eq!(
+        fixture.send(total_batch("a", 5, 2)).await.unwrap(),
+        "a{}=+2@2"
+    );
     // A refused value does not become the baseline.
     fixture.output.is_full.store(true, Ordering::Relaxed);
-    fixture.send(total("a", 9, 3)).await.unwrap_err();
+    fixture.send(total_batch("a", 9, 3)).await.unwrap_err();
     let fixture = fixture.again("");
-    assert_eq!(fixture.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
+    assert_eq!(
+        fixture.send(total_batch("a", 10, 4)).await.unwrap(),
+        "a{}=+5@4"
+    );
     // A series that started later cannot have been counted before.
     let begun = clock::nanoseconds();
     let fixture = fixture.again("");
@@ -156,15 +178,15 @@ fn invalid_arguments_are_rejected() {
         ("exclude { metric_types = [\"gauge\"] }", "histogram"),
         ("initial_value = \"none\"", "auto"),
     ] {
-        let wrong = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
-        assert!(wrong.contains(expected), "{arguments}: {wrong}");
+        let error = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
+        assert!(error.contains(expected), "{arguments}: {error}");
     }
 }
 
 #[tokio::test]
 async fn increase_on_another_node_is_not_counted_again() {
     let fixture = Fixture::new("");
-    fixture.send(total("first", 1, 1)).await.unwrap();
+    fixture.send(total_batch("first", 1, 1)).await.unwrap();
     let start = clock::nanoseconds();
     let send = async |name: &str, value: i64, time: u64, takeover: SeriesTakeover| {
         let mut point = point(&[], value, start + time);
@@ -193,11 +215,16 @@ async fn increase_on_another_node_is_not_counted_again() {
 
 #[tokio::test]
 async fn tenant_at_its_memory_limit_recovers_without_max_staleness() {
-    let (fixture, now) = (Fixture::new(""), clock::nanoseconds());
+    let fixture = Fixture::new("");
+    let now = clock::nanoseconds();
     fixture.ctx.services().state_budget().set_limit(20_000);
-    fixture.send(total("active", 3, now)).await.unwrap();
+    fixture.send(total_batch("active", 3, now)).await.unwrap();
     let mut id = 0;
-    while fixture.send(total(&format!("old{id}"), 1, 1)).await.is_ok() {
+    while fixture
+        .send(total_batch(&format!("old{id}"), 1, 1))
+        .await
+        .is_ok()
+    {
         assert!(id < 100);
         id += 1;
     }
@@ -216,7 +243,7 @@ async fn tenant_at_its_memory_limit_recovers_without_max_staleness() {
 async fn imported_baseline_survives_a_restart_unless_it_has_moved_on() {
     let mut previous_owner = DeltaState::default();
     previous_owner.set_ring_key(Some(1));
-    let request = total("a", 10, 2).payload.otlp_body().unwrap();
+    let request = total_batch("a", 10, 2).payload.otlp_body().unwrap();
     previous_owner.convert(&request, FirstPointPolicy::Dropped, |_| true);
     let mut encoded = Vec::new();
     previous_owner.export(&previous_owner.select_series(|_| true)[0], &mut encoded);
@@ -225,9 +252,12 @@ async fn imported_baseline_survives_a_restart_unless_it_has_moved_on() {
     let chunk = StateChunk::new(Tenant::default(), encoded.into());
     node.component.import(chunk).await.unwrap();
     let node = node.again("");
-    assert_eq!(node.send(total("a", 13, 3)).await.unwrap(), "a{}=+3@3");
+    assert_eq!(
+        node.send(total_batch("a", 13, 3)).await.unwrap(),
+        "a{}=+3@3"
+    );
 
     node.component.state.journals.mark_stale(&Tenant::default());
     let node = node.again("");
-    assert_eq!(node.send(total("a", 90, 4)).await.unwrap(), "");
+    assert_eq!(node.send(total_batch("a", 90, 4)).await.unwrap(), "");
 }

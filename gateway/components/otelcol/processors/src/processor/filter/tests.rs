@@ -4,13 +4,13 @@ use support::testing::decode;
 
 use super::*;
 
-fn arguments(text: &str) -> Result<Arguments, String> {
+fn decode_arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
 /// Returns the filtered request, or `None` if nothing is dropped.
-fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
-    let rules = FilterRules::new(&arguments(text).unwrap(), "example").unwrap();
+fn filter_request(text: &str, signal: Signal, request: &Value) -> Option<Value> {
+    let rules = FilterRules::new(&decode_arguments(text).unwrap(), "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
     let left = rules.apply(signal, &body.unwrap(), &ClientInfo::default());
     left.unwrap().map(|body| {
@@ -20,17 +20,17 @@ fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
 }
 
 /// Collects the values of `field` from every object in a request, in order.
-fn all<'v>(value: &'v Value, field: &str, found: &mut Vec<&'v Value>) {
+fn collect_field<'v>(value: &'v Value, field: &str, found: &mut Vec<&'v Value>) {
     match value {
         Value::Array(elements) => elements
             .iter()
-            .for_each(|element| all(element, field, found)),
+            .for_each(|element| collect_field(element, field, found)),
         Value::Object(fields) => {
             for (name, value) in fields {
                 if name == field {
                     found.push(value)
                 } else {
-                    all(value, field, found)
+                    collect_field(value, field, found)
                 }
             }
         }
@@ -38,16 +38,16 @@ fn all<'v>(value: &'v Value, field: &str, found: &mut Vec<&'v Value>) {
     }
 }
 
-fn names(value: Option<&Value>, field: &str) -> Vec<String> {
+fn field_texts(value: Option<&Value>, field: &str) -> Vec<String> {
     let mut found = Vec::new();
-    all(value.unwrap_or(&Value::Null), field, &mut found);
+    collect_field(value.unwrap_or(&Value::Null), field, &mut found);
     found
         .into_iter()
         .map(|name| name.as_str().unwrap_or_default().to_owned())
         .collect()
 }
 
-fn traces() -> Value {
+fn sample_traces() -> Value {
     json!({"resourceSpans": [
         {"scopeSpans": [{"spans": [
             {"name": "a", "kind": 1, "events": [{"name": "e1"}, {"name": "e2"}]},
@@ -87,11 +87,15 @@ fn deprecated_and_current_blocks_are_equivalent() {
         ),
         ("traces { span = [`true`] }", vec![]),
     ] {
-        let left = left(text, Signal::Traces, &traces());
-        assert_eq!(names(left.as_ref(), "name"), expected, "{text}");
+        let left = filter_request(text, Signal::Traces, &sample_traces());
+        assert_eq!(field_texts(left.as_ref(), "name"), expected, "{text}");
     }
+
     let nothing = "traces { span = [`name == \"unmatched\"`] }";
-    assert_eq!(left(nothing, Signal::Traces, &traces()), None);
+    assert_eq!(
+        filter_request(nothing, Signal::Traces, &sample_traces()),
+        None
+    );
 }
 
 #[test]
@@ -102,9 +106,9 @@ fn metric_is_dropped_with_its_last_data_point() {
         {"name": "two", "gauge": {"dataPoints": [point(1), point(2)]}}
     ]}]}]});
     let text = "metrics { datapoint = [`value_int == 1`] }";
-    let left = left(text, Signal::Metrics, &request);
-    assert_eq!(names(left.as_ref(), "name"), ["two"]);
-    assert_eq!(names(left.as_ref(), "asInt"), ["2"]);
+    let left = filter_request(text, Signal::Metrics, &request);
+    assert_eq!(field_texts(left.as_ref(), "name"), ["two"]);
+    assert_eq!(field_texts(left.as_ref(), "asInt"), ["2"]);
 }
 
 #[test]
@@ -121,7 +125,7 @@ fn invalid_conditions_are_rejected() {
         ),
         ("logs { log_record = [`set(body, 1)`] }", "set"),
     ] {
-        let error = arguments(text).unwrap_err();
+        let error = decode_arguments(text).unwrap_err();
         assert!(error.contains(words), "{words}: {error}");
     }
 }
@@ -129,7 +133,7 @@ fn invalid_conditions_are_rejected() {
 #[test]
 fn profiles_are_filtered_by_resource_and_keep_their_dictionary() {
     let block = |condition: &str| {
-        arguments(&format!(
+        decode_arguments(&format!(
             "profile_conditions {{ conditions = [`{condition}`] }}"
         ))
     };
@@ -144,6 +148,7 @@ fn profiles_are_filtered_by_resource_and_keep_their_dictionary() {
             json!({"resourceProfiles": resources, "dictionary": {"stringTable": ["", "cpu"]}});
         json::profiles_to_protobuf(request.to_string().as_bytes(), &Budget::default()).unwrap()
     };
+
     let rules = FilterRules::new(
         &block(r#"resource.attributes["name"] == "shim""#).unwrap(),
         "example",
@@ -153,6 +158,7 @@ fn profiles_are_filtered_by_resource_and_keep_their_dictionary() {
     let left = rules.apply(BatchSignal::Profiles, &body, &ClientInfo::default());
     assert_eq!(left.unwrap(), Some(request(json!([resource("shop")]))));
     assert!(!rules.has(BatchSignal::Logs));
+
     for condition in ["profile.period > 1", "log.body == nil"] {
         assert!(
             block(condition)

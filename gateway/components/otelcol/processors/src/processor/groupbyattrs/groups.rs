@@ -232,7 +232,8 @@ impl<'a> ResourceGroups<'a> {
         splitter: &mut ItemSplitter<'a>,
         meter: &mut dyn MemoryMeter,
     ) -> Option<()> {
-        let (mut head, mut found) = (Vec::new(), None);
+        let mut head = Vec::new();
+        let mut found = None;
         for field in Fields::new(metric) {
             match (MetricKind::from_field(field.number), field.value.bytes()) {
                 (Some(kind), Some(data)) => found = Some((kind, field.number, data)),
@@ -273,7 +274,9 @@ impl<'a> ResourceGroups<'a> {
     }
 
     fn encode(self) -> Vec<u8> {
-        let (mut request, mut resource, mut inner) = (Vec::new(), Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut resource = Vec::new();
+        let mut inner = Vec::new();
         for group in self.list {
             resource.clear();
             if !group.identity.is_empty() {

@@ -69,17 +69,17 @@ impl Fixture {
     }
 }
 
-fn services(folder: &tempfile::TempDir) -> Services {
+fn open_services(directory: &tempfile::TempDir) -> Services {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-    let log = wal::Wal::open(wal::Options::new(folder.path()));
+    let log = wal::Wal::open(wal::Options::new(directory.path()));
     services.open(log.unwrap());
     services
 }
 
 #[tokio::test]
 async fn forwards_latest_points_across_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let services = services(&folder);
+    let directory = tempfile::tempdir().unwrap();
+    let services = open_services(&directory);
     let output = Arc::<RecordingOutput>::default();
     let fixture = Fixture::run(&services, &output, "15s");
     let total = |attributes: &[&str], value, time| {
@@ -90,6 +90,7 @@ async fn forwards_latest_points_across_restart() {
             vec![point(attributes, value, time)],
         )
     };
+
     fixture
         .send(metrics(vec![
             total(&["a", "b"], 4, 1),
@@ -102,6 +103,7 @@ async fn forwards_latest_points_across_restart() {
         .send(metrics(vec![total(&["b", "a"], 8, 3), total(&["a"], 1, 2)]))
         .await;
     fixture.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
+
     // The output is full on shutdown, so the data stays in the WAL.
     output.is_full.store(true, Ordering::Relaxed);
     fixture.end().await;
@@ -140,15 +142,15 @@ fn passthrough_selects_held_metrics() {
         assert_eq!(shown(&passthrough.part(&body, true).unwrap()), waiting);
         assert_eq!(shown(&passthrough.part(&body, false).unwrap()), passing);
     }
-    let wrong = decode::<Arguments>("interval = \"0s\"\noutput { }").unwrap_err();
-    assert!(wrong.contains("interval must be greater than 0"), "{wrong}");
+    let error = decode::<Arguments>("interval = \"0s\"\noutput { }").unwrap_err();
+    assert!(error.contains("interval must be greater than 0"), "{error}");
 }
 
 #[tokio::test]
 async fn last_point_before_a_counter_reset_is_forwarded() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let output = Arc::<RecordingOutput>::default();
-    let fixture = Fixture::run(&services(&folder), &output, "1h");
+    let fixture = Fixture::run(&open_services(&directory), &output, "1h");
     for (start, value, time) in [(1, 100, 2), (1, 200, 3), (4, 1, 5), (4, 2, 6)] {
         let mut point = point(&[], value, time);
         point.start_time_unix_nano = start;
@@ -181,8 +183,9 @@ impl Consumer for SingleItemLimit {
 
 #[tokio::test]
 async fn batch_that_is_too_large_for_the_output_is_split() {
-    let folder = tempfile::tempdir().unwrap();
-    let (services, output) = (services(&folder), Arc::<RecordingOutput>::default());
+    let directory = tempfile::tempdir().unwrap();
+    let services = open_services(&directory);
+    let output = Arc::<RecordingOutput>::default();
     let limit = Arc::new(SingleItemLimit(output.clone()));
     let fixture = Fixture::run_through(&services, limit, &output, "100ms");
     let gauges = ["a", "b", "c"].map(|name| gauge(name, vec![point(&[], 1, 1)]));

@@ -52,8 +52,9 @@ impl AuthType {
     /// Fails if the required environment variables are not set.
     pub(super) fn access(self) -> Result<ApiServerConfig, ComponentError> {
         if self == Self::KubeConfig {
-            return Ok(ApiServerConfig::File(kubeconfig()?));
+            return Ok(ApiServerConfig::File(kubeconfig_path()?));
         }
+
         let part = |name: &str| {
             let value = System.variable(name).filter(|value| !value.is_empty());
             value.ok_or_else(|| {
@@ -63,10 +64,12 @@ impl AuthType {
                 )
             })
         };
-        let (host, port) = (part(HOST)?, part(PORT)?);
+        let host = part(HOST)?;
+        let port = part(PORT)?;
         if self != Self::None {
             return Ok(ApiServerConfig::Pod);
         }
+
         let host = match host.parse::<Ipv6Addr>() {
             Ok(host) => format!("[{host}]"),
             Err(_) => host,
@@ -86,7 +89,7 @@ impl AuthType {
 }
 
 /// Returns the first file in `KUBECONFIG`, or `~/.kube/config`.
-fn kubeconfig() -> Result<String, String> {
+fn kubeconfig_path() -> Result<String, String> {
     let variable = |name: &str| System.variable(name).filter(|value| !value.is_empty());
     if let Some(files) = variable("KUBECONFIG") {
         let first = std::env::split_paths(&files).find(|file| !file.as_os_str().is_empty());
@@ -183,13 +186,13 @@ impl FieldExtractBlock {
                 "and key are mutually exclusive; set only one",
             ));
         }
-        let wrong = |why| {
+        let invalid = |why| {
             ArgumentError::new(
                 "key_regex",
                 format!("is not a valid regular expression: {why}"),
             )
         };
-        self.pattern().map(drop).map_err(wrong)
+        self.pattern().map(drop).map_err(invalid)
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
@@ -240,8 +243,12 @@ impl FilterBlock {
                 })?
             }
         };
-        let place = (!node.is_empty()).then(|| format!("spec.nodeName={node}"));
-        let fields = self.having.iter().map(FieldFilter::text).chain(place);
+        let node_selector = (!node.is_empty()).then(|| format!("spec.nodeName={node}"));
+        let fields = self
+            .having
+            .iter()
+            .map(FieldFilter::text)
+            .chain(node_selector);
         let labels = self.labelled.iter().map(LabelFilter::text);
         Ok(WatchScope {
             auth_type,
@@ -421,13 +428,13 @@ pub(super) struct ExcludedPod {
 
 impl ExcludedPod {
     fn check(&self) -> Result<(), ArgumentError> {
-        let wrong = |error| {
+        let invalid = |error| {
             ArgumentError::new(
                 "name",
                 format!("is not a valid regular expression: {error}"),
             )
         };
-        search(&self.name).map(drop).map_err(wrong)
+        search(&self.name).map(drop).map_err(invalid)
     }
 }
 

@@ -58,15 +58,17 @@ impl PodAssociations {
             Some(value.to_owned()).filter(|value| !value.is_empty())
         };
         let client = || client.map(|client| client.to_string());
+
         if self.0.is_empty() {
             let host = || text("host.name").filter(|name| name.parse::<IpAddr>().is_ok());
             let address = text("k8s.pod.ip").or_else(|| text("ip")).or_else(client);
             let address = address.or_else(host)?;
             return Some(PodIdentity {
-                key: key(0, [&*address]),
+                key: association_key(0, [&*address]),
                 address: Some(address),
             });
         }
+
         self.0.iter().enumerate().find_map(|(number, sources)| {
             let mut address = None;
             let values = sources.iter().map(|source| match source {
@@ -78,7 +80,7 @@ impl PodAssociations {
             });
             let values: Vec<String> = values.collect::<Option<_>>()?;
             Some(PodIdentity {
-                key: key(number, values.iter().map(String::as_str)),
+                key: association_key(number, values.iter().map(String::as_str)),
                 address,
             })
         })
@@ -95,31 +97,35 @@ impl PodAssociations {
             [] => &only_address[..],
             associations => associations,
         };
+
         let mut keys = Vec::new();
         for (number, sources) in associations.iter().enumerate() {
             // All pods on the host network share the node's address.
             if pod.is_on_host_network && sources.iter().all(AssociationSource::is_address) {
                 continue;
             }
-            let mut found: Vec<Vec<String>> = vec![Vec::new()];
+            let mut combinations: Vec<Vec<String>> = vec![Vec::new()];
             for source in sources {
-                let values = values(pod, source, &attribute);
-                let longer = found.iter().flat_map(|before| {
+                let values = source_values(pod, source, &attribute);
+                let longer = combinations.iter().flat_map(|before| {
                     let append =
                         |value: &String| [before.as_slice(), std::slice::from_ref(value)].concat();
                     values.iter().map(append).collect::<Vec<_>>()
                 });
-                found = longer.collect();
+                combinations = longer.collect();
             }
-            let found = found.iter().filter(|values| !values.is_empty());
-            keys.extend(found.map(|values| key(number, values.iter().map(String::as_str))));
+            let combinations = combinations.iter().filter(|values| !values.is_empty());
+            keys.extend(
+                combinations
+                    .map(|values| association_key(number, values.iter().map(String::as_str))),
+            );
         }
         keys
     }
 }
 
 /// Returns the values that a source can have for a pod.
-fn values(
+fn source_values(
     pod: &CachedPod,
     source: &AssociationSource,
     attribute: impl Fn(&str) -> Option<String>,
@@ -154,13 +160,14 @@ fn values(
             name => attribute(name).into_iter().collect(),
         },
     };
+
     values
         .into_iter()
         .filter(|value| !value.is_empty())
         .collect()
 }
 
-fn key<'a>(number: usize, values: impl IntoIterator<Item = &'a str>) -> Box<str> {
+fn association_key<'a>(number: usize, values: impl IntoIterator<Item = &'a str>) -> Box<str> {
     let mut key = number.to_string();
     for value in values {
         key.push('\0');

@@ -116,19 +116,22 @@ impl ClusterCache {
         connection: &Arc<ApiServerConnection>,
         wanted: &Arc<RequiredFields>,
     ) -> JoinSet<()> {
-        let (view, watch_scope) = (&self.view, &self.watch_scope);
-        let (board, mut tasks) = (Arc::<WatchStatus>::default(), JoinSet::new());
+        let view = &self.view;
+        let watch_scope = &self.watch_scope;
+        let status = Arc::<WatchStatus>::default();
+        let mut tasks = JoinSet::new();
         view.expect(wanted.kinds.keys().copied());
         let mut watches = WatchSpawner {
             watches: watch::WatchFactory {
                 connection,
-                board: &board,
+                watch_status: &status,
                 tasks: &mut tasks,
             },
             view,
             wanted,
             namespace: Some(&*watch_scope.namespace).filter(|name| !name.is_empty()),
         };
+
         let all = WatchSelector::default();
         for (kind, keys) in &wanted.kinds {
             match kind {
@@ -137,10 +140,12 @@ impl ClusterCache {
                 }
                 // The UID of `kube-system` serves as the cluster's UID.
                 ObjectKind::Namespace if keys.are_empty() => {
-                    watches.everywhere::<Namespace>(*kind, &named(SYSTEM));
+                    watches.everywhere::<Namespace>(*kind, &select_by_name(SYSTEM));
                 }
                 ObjectKind::Namespace => watches.everywhere::<Namespace>(*kind, &all),
-                ObjectKind::Node => watches.everywhere::<Node>(*kind, &named(&watch_scope.node)),
+                ObjectKind::Node => {
+                    watches.everywhere::<Node>(*kind, &select_by_name(&watch_scope.node))
+                }
                 ObjectKind::Deployment => watches.owners::<Deployment>(*kind),
                 ObjectKind::ReplicaSet => watches.owners::<ReplicaSet>(*kind),
                 ObjectKind::StatefulSet => watches.owners::<StatefulSet>(*kind),
@@ -148,11 +153,12 @@ impl ClusterCache {
                 ObjectKind::Job => watches.owners::<Job>(*kind),
             }
         }
+
         let view = view.clone();
         tasks.spawn(async move {
             loop {
-                board.changed().await;
-                view.report(board.problem());
+                status.changed().await;
+                view.report(status.problem());
             }
         });
         tasks
@@ -164,7 +170,7 @@ impl ClusterCache {
 }
 
 /// Selects the object with this name, or all objects if it is empty.
-fn named(name: &str) -> WatchSelector {
+fn select_by_name(name: &str) -> WatchSelector {
     let field = match name {
         "" => String::new(),
         name => format!("metadata.name={name}"),

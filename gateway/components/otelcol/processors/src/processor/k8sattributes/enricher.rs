@@ -100,6 +100,7 @@ impl PodEnricher {
         if !meter.charge(2 * resources(body).count() * per_resource) {
             return None;
         }
+
         let identify = |resource| self.associations.of_resource(resource, client);
         let identities: Vec<_> = resources(body).map(identify).collect();
         // Waiting for a pod is pointless if pods cannot be listed.
@@ -111,6 +112,7 @@ impl PodEnricher {
                 .collect();
             self.metadata_wait.wait(&self.table, keys, client).await;
         }
+
         let found = resources(body).zip(identities);
         let found: Vec<PodEnrichment> = found
             .map(|(resource, identity)| self.find(resource, identity))
@@ -134,36 +136,42 @@ impl PodEnricher {
     }
 
     fn find(&self, resource: Resource<'_>, identity: Option<PodIdentity>) -> PodEnrichment {
-        let mut found = PodEnrichment::default();
+        let mut enrichment = PodEnrichment::default();
         if (self.is_passthrough || self.rules.has(MetadataAttribute::PodIp))
-            && let Some(address) = identity.as_ref().and_then(|found| found.address.as_deref())
+            && let Some(address) = identity
+                .as_ref()
+                .and_then(|identity| identity.address.as_deref())
         {
-            found.address = Some((MetadataAttribute::PodIp.as_str().into(), address.into()));
+            enrichment.address = Some((MetadataAttribute::PodIp.as_str().into(), address.into()));
         }
         if self.is_passthrough {
-            return found;
+            return enrichment;
         }
-        found.pod = identity.and_then(|identity| self.table.get(&identity.key));
-        if found.pod.is_none() {
+
+        enrichment.pod = identity.and_then(|identity| self.table.get(&identity.key));
+        if enrichment.pod.is_none() {
             self.misses.inc();
         }
         let Some(view) = self.view.get() else {
-            return found;
+            return enrichment;
         };
-        let (pod, rules) = (found.pod.clone(), &self.rules);
+        let pod = enrichment.pod.clone();
+        let rules = &self.rules;
         let text = |name: &str| {
             let own = resource.attribute(name).and_then(|value| value.as_str());
             let own = own.filter(|text| !text.is_empty());
             own.or_else(|| pod.as_ref()?.text(rules, name))
         };
+
         let mut more = Vec::new();
         if let Some(pod) = pod.as_ref().map(|entry| &*entry.pod) {
             more.extend(rules.of_owners(pod, view));
-            let container = container(pod, text("k8s.container.name"), text("container.id"));
+            let container = find_container(pod, text("k8s.container.name"), text("container.id"));
             if let Some(container) = container {
-                more.extend(rules.of_container(pod, container, restarts(resource)));
+                more.extend(rules.of_container(pod, container, restart_count(resource)));
             }
         }
+
         // A resource without a pod may still name its namespace, node or owner.
         let parent = |kind: ObjectKind| -> Option<Arc<CachedObject>> {
             let known = pod.as_ref().and_then(|entry| view.parent(kind, &entry.pod));
@@ -184,6 +192,7 @@ impl PodEnricher {
                 namespace.into(),
             ));
         }
+
         for kind in &rules.marked {
             if let Some(object) = parent(*kind) {
                 more.extend(rules.of_marks(*kind, &object));
@@ -197,8 +206,8 @@ impl PodEnricher {
                 (&*node.uid).into(),
             ));
         }
-        found.more = more;
-        found
+        enrichment.more = more;
+        enrichment
     }
 }
 
@@ -210,7 +219,7 @@ impl PodEnrichment {
 }
 
 /// Finds a pod's container by name or ID. Without either, returns the only container.
-fn container<'p>(
+fn find_container<'p>(
     pod: &'p CachedPod,
     name: Option<&str>,
     id: Option<&str>,
@@ -232,7 +241,7 @@ fn container<'p>(
 }
 
 /// Returns the resource's `k8s.container.restart_count`, if it has one.
-fn restarts(resource: Resource<'_>) -> Option<i64> {
+fn restart_count(resource: Resource<'_>) -> Option<i64> {
     // Matches no container instance.
     const UNCLEAR: i64 = -1;
     Some(match resource.attribute("k8s.container.restart_count")? {

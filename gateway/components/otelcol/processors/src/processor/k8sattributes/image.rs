@@ -88,6 +88,7 @@ mod tests {
             assert_eq!((image.repository, image.tag), (repository, tag), "{text}");
             assert_eq!(image.version(), version, "{text}");
         }
+
         for text in [
             "",
             "a:",

@@ -55,8 +55,9 @@ impl MetadataWait {
                 return;
             }
         }
+
         let mut changes = table.changes();
-        let news = async {
+        let discovered = async {
             loop {
                 unknown = table.unknown(unknown.drain());
                 // An error means that the table was dropped.
@@ -65,7 +66,8 @@ impl MetadataWait {
                 }
             }
         };
-        if timeout(LIMIT, news).await.is_err() {
+
+        if timeout(LIMIT, discovered).await.is_err() {
             let mut negative_cache = self.negative_cache();
             if negative_cache.unmatched.len() + unknown.len() > UNMATCHED_MAX {
                 negative_cache.unmatched.clear();

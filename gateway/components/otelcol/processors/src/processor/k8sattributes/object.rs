@@ -242,22 +242,23 @@ impl CachedPod {
             let value = marks.as_ref()?.get(key)?;
             Some(value.as_str().into())
         };
-        let (spec, status) = (pod.spec.as_ref(), pod.status.as_ref());
+        let spec = pod.spec.as_ref();
+        let status = pod.status.as_ref();
         let object = CachedObject::new(ObjectKind::Pod, metadata, wanted);
         let hash: Option<Box<str>> = mark(&metadata.labels, TEMPLATE_HASH);
         let ignore: Option<Box<str>> = mark(&metadata.annotations, IGNORE);
         Self {
             static_uid: mark(&metadata.annotations, STATIC_UID),
-            addresses: status.map(addresses).unwrap_or_default(),
+            addresses: status.map(pod_addresses).unwrap_or_default(),
             is_on_host_network: spec.is_some_and(|spec| spec.host_network == Some(true)),
             node: spec.map_or("", |spec| text(&spec.node_name)).into(),
             hostname: spec.map_or("", |spec| text(&spec.hostname)).into(),
             created: metadata.creation_timestamp.clone().map(|time| time.0),
             started: status.and_then(|status| Some(status.start_time.clone()?.0)),
-            deployment: deployment(&object, hash.as_deref()).map(Into::into),
+            deployment: deployment_name(&object, hash.as_deref()).map(Into::into),
             is_ignored: ignore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
             containers: if wanted.containers {
-                containers(pod)
+                cached_containers(pod)
             } else {
                 Box::default()
             },
@@ -266,7 +267,7 @@ impl CachedPod {
     }
 }
 
-fn addresses(status: &PodStatus) -> Box<[Box<str>]> {
+fn pod_addresses(status: &PodStatus) -> Box<[Box<str>]> {
     let main = status.pod_ip.iter();
     let others = status.pod_ips.iter().flatten().map(|address| &address.ip);
     let mut addresses: Vec<Box<str>> = Vec::new();
@@ -280,7 +281,7 @@ fn addresses(status: &PodStatus) -> Box<[Box<str>]> {
 
 /// Strips the template hash from a ReplicaSet name. Pods of Deployments have the hash as a label.
 /// For other controllers, any suffix that looks like a hash is stripped.
-fn deployment<'a>(pod: &'a CachedObject, hash: Option<&str>) -> Option<&'a str> {
+fn deployment_name<'a>(pod: &'a CachedObject, hash: Option<&str>) -> Option<&'a str> {
     let set = pod
         .owners
         .iter()
@@ -291,7 +292,7 @@ fn deployment<'a>(pod: &'a CachedObject, hash: Option<&str>) -> Option<&'a str> 
     (hash == Some(end) || looks_like_a_hash).then_some(name)
 }
 
-fn containers(pod: &PodObject) -> Box<[CachedContainer]> {
+fn cached_containers(pod: &PodObject) -> Box<[CachedContainer]> {
     let spec = pod.spec.iter();
     let specs = spec.flat_map(|spec| {
         spec.containers
@@ -315,13 +316,13 @@ fn containers(pod: &PodObject) -> Box<[CachedContainer]> {
             .iter_mut()
             .find(|found| *found.name == *status.name)
         {
-            found.run = Some(run(status));
+            found.run = Some(container_instance(status));
         }
     }
     containers.into()
 }
 
-fn run(status: &ContainerStatus) -> ContainerInstance {
+fn container_instance(status: &ContainerStatus) -> ContainerInstance {
     let id = text(&status.container_id);
     ContainerInstance {
         id: id.split_once("://").map_or(id, |(_, id)| id).into(),

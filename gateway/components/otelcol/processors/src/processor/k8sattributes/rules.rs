@@ -27,7 +27,7 @@ pub(super) struct AttributeValues(Vec<(Cow<'static, str>, String)>);
 impl AttributeValues {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut all = self.0.iter();
-        all.find_map(|(found, value)| (found == name).then_some(&**value))
+        all.find_map(|(key, value)| (key == name).then_some(&**value))
     }
 
     pub(super) fn encode(self) -> Vec<Attribute> {
@@ -36,7 +36,8 @@ impl AttributeValues {
     }
 
     fn set(&mut self, name: impl Into<Cow<'static, str>>, value: impl Into<String>) {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         match self.0.iter_mut().find(|(known, _)| *known == name) {
             Some(known) => known.1 = value,
             None => self.0.push((name, value)),
@@ -117,12 +118,14 @@ impl ExtractionRules {
             let keys = wanted.kinds.entry(rule.kind).or_default();
             rule.key.add_to(&mut keys.annotations);
         }
+
         let pods = wanted.kinds.entry(ObjectKind::Pod).or_default();
         for (metadata, label) in SERVICE_LABELS {
             if self.has(metadata) {
                 pods.labels.add_name(label);
             }
         }
+
         let asks_replica_sets = self.has(M::DeploymentName) && self.asks_replica_sets;
         for (kind, is_wanted) in [
             (ObjectKind::Namespace, self.has(M::ClusterUid)),
@@ -137,6 +140,7 @@ impl ExtractionRules {
                 wanted.kinds.entry(kind).or_default();
             }
         }
+
         let of_containers = [
             M::ContainerId,
             M::ContainerImageName,
@@ -153,12 +157,13 @@ impl ExtractionRules {
     /// Returns the attributes that depend only on the pod.
     pub(super) fn of_pod(&self, pod: &CachedPod) -> AttributeValues {
         use MetadataAttribute as M;
-        let mut found = AttributeValues::default();
+        let mut attributes = AttributeValues::default();
         let mut add = |metadata: MetadataAttribute, value: &str| {
             if self.has(metadata) {
-                found.set(metadata.as_str(), value);
+                attributes.set(metadata.as_str(), value);
             }
         };
+
         let object = &pod.object;
         add(M::PodName, &object.name);
         add(M::ServiceName, &object.name);
@@ -173,6 +178,7 @@ impl ExtractionRules {
             add(M::PodStartTime, &created.to_string());
         }
         add(M::PodUid, &object.uid);
+
         for owner in &object.owners {
             let (name, uid) = match &*owner.kind {
                 "ReplicaSet" => (M::ReplicaSetName, M::ReplicaSetUid),
@@ -199,38 +205,40 @@ impl ExtractionRules {
                 add(M::ServiceName, name);
             }
         }
+
         add(M::NodeName, &pod.node);
-        mark(
+        extract_key_values(
             &self.labels,
             ObjectKind::Pod,
             "label",
             &object.labels,
-            &mut found,
+            &mut attributes,
         );
         for (metadata, label) in SERVICE_LABELS {
             if let Some(value) = object.labels.get(label).filter(|_| self.has(metadata)) {
-                found.set(metadata.as_str(), value);
+                attributes.set(metadata.as_str(), value);
             }
         }
-        mark(
+        extract_key_values(
             &self.annotations,
             ObjectKind::Pod,
             "annotation",
             &object.annotations,
-            &mut found,
+            &mut attributes,
         );
-        found
+        attributes
     }
 
     /// Returns the attributes that need the pod's owners.
     pub(super) fn of_owners(&self, pod: &CachedPod, view: &ObjectCache) -> Vec<Attribute> {
         use MetadataAttribute as M;
-        let mut found = Vec::new();
+        let mut attributes = Vec::new();
         let mut add = |metadata: MetadataAttribute, text: &str| {
             if self.has(metadata) {
-                found.push((metadata.as_str().into(), text.into()));
+                attributes.push((metadata.as_str().into(), text.into()));
             }
         };
+
         if (self.has(M::DeploymentUid) || self.asks_replica_sets)
             && let Some(set) = view.parent(ObjectKind::ReplicaSet, pod)
             && let Some(deployment) = set.controller("Deployment")
@@ -252,7 +260,7 @@ impl ExtractionRules {
         {
             add(M::ClusterUid, &system.uid);
         }
-        found
+        attributes
     }
 
     /// Returns a container's attributes. `restarts` identifies the instance, if known.
@@ -263,14 +271,17 @@ impl ExtractionRules {
         restarts: Option<i64>,
     ) -> Vec<Attribute> {
         use MetadataAttribute as M;
-        let mut found = Vec::new();
+        let mut attributes = Vec::new();
         let mut add = |metadata: MetadataAttribute, value: Option<Encoded<'static>>| {
             if let Some(value) = value.filter(|_| self.has(metadata)) {
-                found.push((metadata.as_str().into(), value));
+                attributes.push((metadata.as_str().into(), value));
             }
         };
-        let (name, image) = (&*container.name, ImageReference::parse(&container.image));
-        let (object, run) = (&pod.object, container.run.as_ref());
+
+        let name = &*container.name;
+        let image = ImageReference::parse(&container.image);
+        let object = &pod.object;
+        let run = container.run.as_ref();
         add(M::ContainerName, run.map(|_| name.into()));
         add(
             M::ContainerImageName,
@@ -282,6 +293,7 @@ impl ExtractionRules {
         add(M::ServiceInstanceId, instance.map(|id| (&*id).into()));
         let version = image.and_then(|image| image.version());
         add(M::ServiceVersion, version.map(|version| (&*version).into()));
+
         let run = run.filter(|run| restarts.is_none_or(|wanted| wanted == i64::from(run.restarts)));
         let id = run.filter(|run| !run.id.is_empty());
         add(M::ContainerId, id.map(|run| (&*run.id).into()));
@@ -293,21 +305,21 @@ impl ExtractionRules {
             M::ContainerImageRepoDigests,
             image.map(|image| Encoded::texts([image])),
         );
-        found
+        attributes
     }
 
     /// Returns the attributes from the labels and annotations of an object other than a pod.
     pub(super) fn of_marks(&self, kind: ObjectKind, object: &CachedObject) -> Vec<Attribute> {
-        let mut found = AttributeValues::default();
-        mark(&self.labels, kind, "label", &object.labels, &mut found);
-        mark(
+        let mut attributes = AttributeValues::default();
+        extract_key_values(&self.labels, kind, "label", &object.labels, &mut attributes);
+        extract_key_values(
             &self.annotations,
             kind,
             "annotation",
             &object.annotations,
-            &mut found,
+            &mut attributes,
         );
-        found.encode()
+        attributes.encode()
     }
 }
 
@@ -358,12 +370,12 @@ fn cron_job(job: &str) -> Option<&str> {
 }
 
 /// Adds the attributes from an object's labels or annotations.
-fn mark(
+fn extract_key_values(
     rules: &[ExtractionRule],
     kind: ObjectKind,
     what: &str,
     marks: &KeyValues,
-    found: &mut AttributeValues,
+    attributes: &mut AttributeValues,
 ) {
     // The Collector still uses the legacy plural names for these kinds.
     let plural = match kind {
@@ -371,11 +383,12 @@ fn mark(
         _ => "",
     };
     let own = |key: &str| format!("k8s.{}.{what}{plural}.{key}", kind.as_str());
+
     for rule in rules.iter().filter(|rule| rule.kind == kind) {
         match &rule.key {
             KeyMatcher::Name(key) => {
                 if let Some(value) = marks.get(key) {
-                    found.set(rule.name.clone().unwrap_or_else(|| own(key)), value);
+                    attributes.set(rule.name.clone().unwrap_or_else(|| own(key)), value);
                 }
             }
             KeyMatcher::Pattern(pattern) => {
@@ -392,7 +405,7 @@ fn mark(
                         _ => own(key),
                     };
                     if !rule.reserved.contains(&name) {
-                        found.set(name, value);
+                        attributes.set(name, value);
                     }
                 }
             }

@@ -115,6 +115,7 @@ impl PodTable {
                 }
             }
         }
+
         if let Some(pod) = new {
             let name = &pod.object.name;
             let is_excluded = self.excluded.iter().any(|pattern| pattern.is_match(name));
@@ -131,6 +132,7 @@ impl PodTable {
                 }
             }
         }
+
         known.forget(self.grace);
         drop(known);
         self.changed.send_replace(());

@@ -53,17 +53,17 @@ impl Fixture {
 
     /// Enriches a resource and returns its attributes as sorted `name=value` pairs.
     async fn pass(&self, attributes: &[(&str, &str)], client: &str) -> String {
-        let body = request(attributes);
+        let body = encode_request(attributes);
         let client = client.parse().ok();
         let after = self
             .enricher
             .enrich(Signal::Logs, &body, client, &mut protos::Unmetered)
             .await;
-        shown(&after.unwrap_or(body))
+        format_attributes(&after.unwrap_or(body))
     }
 }
 
-fn request(attributes: &[(&str, &str)]) -> Vec<u8> {
+fn encode_request(attributes: &[(&str, &str)]) -> Vec<u8> {
     let pair = |(key, value): &(&str, &str)| KeyValue {
         key: (*key).to_owned(),
         value: Some(AnyValue {
@@ -84,7 +84,7 @@ fn request(attributes: &[(&str, &str)]) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn shown(body: &[u8]) -> String {
+fn format_attributes(body: &[u8]) -> String {
     let attributes = resources(body).flat_map(Resource::attributes);
     let texts = attributes.map(|found| format!("{}={}", found.key, found.value.to_text()));
     let mut texts: Vec<String> = texts.collect();
@@ -93,7 +93,7 @@ fn shown(body: &[u8]) -> String {
 }
 
 /// A pod of a Deployment, with a sidecar.
-fn shop() -> Value {
+fn shop_pod() -> Value {
     json!({
         "metadata": {
             "name": "shop-6c45f8d6f6-x", "namespace": "prod", "uid": "u1",
@@ -121,13 +121,13 @@ fn shop() -> Value {
 }
 
 /// Returns the pod with one field changed.
-fn with(mut pod: Value, place: &str, value: Value) -> Value {
-    let (parent, name) = place.rsplit_once('/').unwrap();
+fn with_field(mut pod: Value, pointer: &str, value: Value) -> Value {
+    let (parent, name) = pointer.rsplit_once('/').unwrap();
     pod.pointer_mut(parent).unwrap()[name] = value;
     pod
 }
 
-fn of(kind: &str, name: &str) -> Value {
+fn owned_by(kind: &str, name: &str) -> Value {
     json!([{ "apiVersion": "v1", "kind": kind, "name": name, "uid": "o1", "controller": true }])
 }
 
@@ -148,6 +148,7 @@ async fn associations_match_pods() {
         ("k8s.pod.name", "shop-6c45f8d6f6-x"),
         ("k8s.namespace.name", "prod"),
     ];
+
     for (arguments, attributes, client, is_known) in [
         (none(), &[][..], "10.0.0.1", true),
         (none(), &[], "fd00::1", true),
@@ -202,7 +203,7 @@ async fn associations_match_pods() {
         ),
     ] {
         let fixture = Fixture::new(&arguments);
-        fixture.put(&shop());
+        fixture.put(&shop_pod());
         let after = fixture.pass(attributes, client).await;
         let is_found = after.contains("k8s.deployment.name=shop");
         assert_eq!(
@@ -217,24 +218,31 @@ async fn extracts_configured_pod_metadata() {
     let extract = |what: &str| format!("extract {{\n{what}\n}}");
     let metadata = |names: &[&str]| extract(&format!("metadata = {names:?}"));
     let only = |what: &str| extract(&format!("metadata = []\n{what}"));
-    let owned = |kind: &str, name: &str| with(shop(), "/metadata/ownerReferences", of(kind, name));
+    let owned = |kind: &str, name: &str| {
+        with_field(
+            shop_pod(),
+            "/metadata/ownerReferences",
+            owned_by(kind, name),
+        )
+    };
     let services = ["service.name", "service.namespace", "service.version"];
-    let labelled = with(
-        shop(),
+    let labelled = with_field(
+        shop_pod(),
         "/metadata/labels",
         json!({ "app.kubernetes.io/name": "one", "app.kubernetes.io/instance": "two",
             "app.kubernetes.io/version": "3" }),
     );
+
     for (arguments, pod, expected) in [
-        (String::new(), shop(), DEFAULTS),
+        (String::new(), shop_pod(), DEFAULTS),
         (
             metadata(&["k8s.pod.ip", "k8s.pod.hostname"]),
-            shop(),
+            shop_pod(),
             "k8s.pod.hostname= k8s.pod.ip=10.0.0.1",
         ),
         (
             metadata(&["k8s.replicaset.name", "k8s.replicaset.uid"]),
-            shop(),
+            shop_pod(),
             "k8s.replicaset.name=shop-6c45f8d6f6 k8s.replicaset.uid=r1",
         ),
         (
@@ -264,7 +272,7 @@ async fn extracts_configured_pod_metadata() {
         // A hash may have fewer than ten characters. Without a hash there is no Deployment.
         (
             metadata(&["k8s.deployment.name"]),
-            with(
+            with_field(
                 owned("ReplicaSet", "a-b-79d8"),
                 "/metadata/labels/pod-template-hash",
                 json!("79d8"),
@@ -284,7 +292,7 @@ async fn extracts_configured_pod_metadata() {
         ),
         (
             metadata(&services),
-            shop(),
+            shop_pod(),
             "service.name=shop service.namespace=prod",
         ),
         (
@@ -299,34 +307,34 @@ async fn extracts_configured_pod_metadata() {
         ),
         (
             only("label {\nkey = \"team\"\n}"),
-            shop(),
+            shop_pod(),
             "k8s.pod.labels.team=a",
         ),
         (
             only("label {\nkey = \"team\"\ntag_name = \"t\"\n}"),
-            shop(),
+            shop_pod(),
             "t=a",
         ),
-        (only("label {\nkey = \"other\"\n}"), shop(), ""),
+        (only("label {\nkey = \"other\"\n}"), shop_pod(), ""),
         (
             only("annotation {\nkey = \"note\"\n}"),
-            shop(),
+            shop_pod(),
             "k8s.pod.annotations.note=n",
         ),
         (
             only("label {\nkey_regex = \"app.*/(.*)\"\ntag_name = \"app.$1\"\n}"),
-            shop(),
+            shop_pod(),
             "app.part=web",
         ),
         (
             only("label {\nkey_regex = \"t(.*)\"\n}"),
-            shop(),
+            shop_pod(),
             "k8s.pod.labels.team=a",
         ),
-        (only("label {\nkey_regex = \"eam\"\n}"), shop(), ""),
+        (only("label {\nkey_regex = \"eam\"\n}"), shop_pod(), ""),
         (
             only("otel_annotations = true"),
-            shop(),
+            shop_pod(),
             "deployment.environment=live",
         ),
     ] {
@@ -346,8 +354,9 @@ async fn container_is_identified_by_name_or_id() {
                 k8s.container.name=main service.instance.id=prod.shop-6c45f8d6f6-x.main service.version=1.2";
     let proxy = "container.id=c2 container.image.name=envoy container.image.tag=latest \
                  k8s.container.name=proxy service.instance.id=prod.shop-6c45f8d6f6-x.proxy";
+
     let fixture = Fixture::new(metadata);
-    fixture.put(&shop());
+    fixture.put(&shop_pod());
     for (attributes, expected) in [
         (&[("k8s.container.name", "main")][..], main),
         (&[("container.id", "c2")], proxy),
@@ -356,6 +365,7 @@ async fn container_is_identified_by_name_or_id() {
     ] {
         assert_eq!(fixture.pass(attributes, "10.0.0.1").await, expected);
     }
+
     // An earlier instance had a different ID and possibly a different image.
     let old = [
         ("k8s.container.name", "main"),
@@ -366,9 +376,10 @@ async fn container_is_identified_by_name_or_id() {
         !after.contains("container.id=") && after.contains("container.image.tag=1.2"),
         "{after}"
     );
+
     // A pod's only container need not be named.
-    let alone = with(
-        shop(),
+    let alone = with_field(
+        shop_pod(),
         "/spec/containers",
         json!([{ "name": "main", "image": "a" }]),
     );
@@ -401,6 +412,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
             }
         }"#,
     );
+
     let wanted = fixture.enricher.wanted();
     let object = |name: &str, namespace: &str, uid: &str, owners: Value| {
         let marks = json!({ "zone": name, "other": "x" });
@@ -419,23 +431,35 @@ async fn extracts_owner_namespace_and_node_metadata() {
     put!(Deployment, object("shop", "prod", "o1", json!([])));
     put!(
         ReplicaSet,
-        object("shop-6c45f8d6f6", "prod", "r1", of("Deployment", "shop"))
+        object(
+            "shop-6c45f8d6f6",
+            "prod",
+            "r1",
+            owned_by("Deployment", "shop")
+        )
     );
     put!(
         Job,
-        object("backup-1", "prod", "o1", of("CronJob", "backup"))
+        object("backup-1", "prod", "o1", owned_by("CronJob", "backup"))
     );
-    fixture.put(&shop());
-    let places = "k8s.namespace.labels.zone=prod k8s.node.uid=m1 node.one=n1";
+
+    fixture.put(&shop_pod());
+    let shared = "k8s.namespace.labels.zone=prod k8s.node.uid=m1 node.one=n1";
     let expected = format!(
         "k8s.cluster.uid=k1 k8s.deployment.annotation.zone=shop k8s.deployment.name=shop \
-         k8s.deployment.uid=o1 {places}"
+         k8s.deployment.uid=o1 {shared}"
     );
     assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
-    let job = with(shop(), "/metadata/ownerReferences", of("Job", "backup-1"));
+
+    let job = with_field(
+        shop_pod(),
+        "/metadata/ownerReferences",
+        owned_by("Job", "backup-1"),
+    );
     fixture.put(&job);
-    let expected = format!("k8s.cluster.uid=k1 k8s.cronjob.uid=o1 {places}");
+    let expected = format!("k8s.cluster.uid=k1 k8s.cronjob.uid=o1 {shared}");
     assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
+
     // A resource without a pod can name its namespace and owner.
     let own = [("k8s.namespace.name", "prod"), ("k8s.deployment.uid", "o1")];
     let expected = "k8s.deployment.annotation.zone=shop k8s.deployment.uid=o1 k8s.namespace.labels.zone=prod \
@@ -449,7 +473,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
 #[tokio::test]
 async fn existing_attributes_are_not_overwritten() {
     let fixture = Fixture::new("");
-    fixture.put(&shop());
+    fixture.put(&shop_pod());
     let after = fixture
         .pass(
             &[("k8s.pod.name", "mine"), ("k8s.node.name", "")],
@@ -465,33 +489,47 @@ async fn existing_attributes_are_not_overwritten() {
     let client = "10.0.0.1".parse().ok();
     let after = fixture
         .enricher
-        .enrich(Signal::Logs, &request(&all), client, &mut protos::Unmetered)
+        .enrich(
+            Signal::Logs,
+            &encode_request(&all),
+            client,
+            &mut protos::Unmetered,
+        )
         .await;
     assert_eq!(after, None, "nothing to add");
 }
 
 #[tokio::test(start_paused = true)]
 async fn excluded_pods_are_not_enriched() {
-    let named = |name: &str| with(shop(), "/metadata/name", json!(name));
+    let named = |name: &str| with_field(shop_pod(), "/metadata/name", json!(name));
     let ignored = json!({ "opentelemetry.io/k8s-processor/ignore": "True " });
     let exclude = "exclude {\npod {\nname = \"^sh.p\"\n}\n}";
     for (arguments, pod, is_known) in [
         ("", named("jaeger-agent-x"), false),
-        ("", with(shop(), "/metadata/annotations", ignored), false),
-        (exclude, shop(), false),
+        (
+            "",
+            with_field(shop_pod(), "/metadata/annotations", ignored),
+            false,
+        ),
+        (exclude, shop_pod(), false),
         (exclude, named("jaeger-agent-x"), true),
         // All pods on the host network share the node's address.
-        ("", with(shop(), "/spec/hostNetwork", json!(true)), false),
+        (
+            "",
+            with_field(shop_pod(), "/spec/hostNetwork", json!(true)),
+            false,
+        ),
     ] {
         let fixture = Fixture::new(arguments);
         fixture.put(&pod);
         let after = fixture.pass(&[], "10.0.0.1").await;
         assert_eq!(!after.is_empty(), is_known, "{arguments} {after}");
     }
+
     let by_uid =
         "pod_association {\nsource {\nfrom = \"resource_attribute\"\nname = \"k8s.pod.uid\"\n}\n}";
     let fixture = Fixture::new(by_uid);
-    fixture.put(&with(shop(), "/spec/hostNetwork", json!(true)));
+    fixture.put(&with_field(shop_pod(), "/spec/hostNetwork", json!(true)));
     assert!(
         fixture
             .pass(&[("k8s.pod.uid", "u1")], "")
@@ -499,8 +537,8 @@ async fn excluded_pods_are_not_enriched() {
             .contains("k8s.pod.name=")
     );
     // Static pods have different UIDs in the kubelet and the API server.
-    fixture.put(&with(
-        shop(),
+    fixture.put(&with_field(
+        shop_pod(),
         "/metadata/annotations",
         json!({ "kubernetes.io/config.hash": "h1" }),
     ));
@@ -515,7 +553,7 @@ async fn excluded_pods_are_not_enriched() {
 #[tokio::test(start_paused = true)]
 async fn passthrough_adds_only_the_address() {
     let fixture = Fixture::new("passthrough = true");
-    fixture.put(&shop());
+    fixture.put(&shop_pod());
     assert_eq!(fixture.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
     assert_eq!(
         fixture
@@ -536,16 +574,18 @@ async fn deleted_pod_expires_and_its_address_is_reused() {
         name.unwrap_or_default().to_owned()
     };
     let pod = |name: &str, started: &str| {
-        let pod = with(shop(), "/metadata/name", json!(name));
-        let pod = with(pod, "/metadata/uid", json!(name));
-        with(pod, "/status/startTime", json!(started))
+        let pod = with_field(shop_pod(), "/metadata/name", json!(name));
+        let pod = with_field(pod, "/metadata/uid", json!(name));
+        with_field(pod, "/status/startTime", json!(started))
     };
+
     fixture.put(&pod("one", "2026-01-01T00:00:00Z"));
     fixture.view.remove(ObjectKind::Pod, "one");
     assert_eq!(name().await, "one");
     tokio::time::advance(Duration::from_secs(61)).await;
     fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "");
+
     // A completed pod keeps its address, but its later updates do not displace a newer pod.
     fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
     fixture.put(&pod("three", "2026-01-03T00:00:00Z"));
@@ -555,6 +595,7 @@ async fn deleted_pod_expires_and_its_address_is_reused() {
     tokio::time::advance(Duration::from_secs(61)).await;
     fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "three");
+
     // Deleted pods leave no entries behind.
     fixture.view.retain(ObjectKind::Pod, &Default::default());
     tokio::time::advance(Duration::from_secs(61)).await;
@@ -566,7 +607,7 @@ async fn telemetry_waits_for_its_pod_to_appear() {
     let fixture = Fixture::new("");
     let late = async {
         tokio::time::sleep(Duration::from_millis(700)).await;
-        fixture.put(&shop());
+        fixture.put(&shop_pod());
     };
     let (after, ()) = tokio::join!(fixture.pass(&[], "10.0.0.1"), late);
     assert_eq!(after, DEFAULTS);
@@ -610,6 +651,7 @@ fn watches_only_the_required_objects() {
         r"status.phase!=a\,b,spec.nodeName=n1"
     );
     assert_eq!(watch_scope.selector.label, "app=web,!old");
+
     let unset = "filter {\nnode_from_env_var = \"CORTEN_NO_SUCH_NODE\"\n}\noutput { }";
     let arguments: Arguments = decode(unset).unwrap();
     let why = arguments
@@ -621,11 +663,12 @@ fn watches_only_the_required_objects() {
         why.contains("CORTEN_NO_SUCH_NODE, which is not set"),
         "{why}"
     );
+
     // Only extracted fields are cached, and only the required kinds are watched.
     let fixture = Fixture::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
     let mut wanted = fixture.enricher.wanted();
     assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&ObjectKind::Pod]);
-    let pod: PodObject = serde_json::from_value(shop()).unwrap();
+    let pod: PodObject = serde_json::from_value(shop_pod()).unwrap();
     let pod = object::CachedPod::new(&pod, &wanted);
     assert_eq!(Vec::from_iter(pod.object.labels.iter()), [("team", "a")]);
     assert_eq!(pod.object.annotations.iter().count(), 0);
@@ -673,10 +716,11 @@ fn errors_and_warnings_name_the_argument() {
             "source",
         ),
     ] {
-        let wrong = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
-        assert!(wrong.contains(named), "{wrong}");
+        let error = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
+        assert!(error.contains(named), "{error}");
     }
-    for (arguments, said) in [
+
+    for (arguments, expected) in [
         (
             "auth_type = \"tls\"",
             Some("auth_type is treated as serviceAccount"),
@@ -698,14 +742,17 @@ fn errors_and_warnings_name_the_argument() {
         ("extract {\nlabel { }\n}", Some("nothing is extracted")),
     ] {
         let found = warnings::<Arguments>(&format!("{arguments}\noutput {{ }}"));
-        assert_eq!(found.len(), usize::from(said.is_some()), "{found:?}");
-        assert!(said.is_none_or(|said| found[0].contains(said)), "{found:?}");
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+        assert!(
+            expected.is_none_or(|expected| found[0].contains(expected)),
+            "{found:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn annotation_cannot_replace_the_namespace_or_its_attributes() {
-    let mut pod = shop();
+    let mut pod = shop_pod();
     for name in ["k8s.namespace.name", "tenant"] {
         pod["metadata"]["annotations"][format!("resource.opentelemetry.io/{name}")] =
             "other".into();

@@ -54,14 +54,14 @@ impl CachedObjects {
         };
         self.tables.retain(|table| {
             let table = table.upgrade();
-            let told = table.map(|table| table.replace(old.as_ref(), pod.as_ref()));
-            told.is_some()
+            let updated = table.map(|table| table.replace(old.as_ref(), pod.as_ref()));
+            updated.is_some()
         });
     }
 }
 
 /// Returns an object's name key, if its kind is looked up by name.
-fn alias(kind: ObjectKind, object: &CachedObject) -> Option<Box<str>> {
+fn name_key(kind: ObjectKind, object: &CachedObject) -> Option<Box<str>> {
     let has_alias = matches!(
         kind,
         ObjectKind::Namespace | ObjectKind::Node | ObjectKind::Deployment
@@ -124,7 +124,7 @@ impl ObjectCache {
         let object = Arc::new(object);
         let mut known = self.write();
         let objects = known.objects.entry(kind).or_default();
-        if let Some(alias) = alias(kind, &object) {
+        if let Some(alias) = name_key(kind, &object) {
             objects.insert(alias, object.clone());
         }
         objects.insert(object.uid.clone(), object);
@@ -139,7 +139,7 @@ impl ObjectCache {
         let objects = known.objects.entry(kind).or_default();
         // Another object may have taken the name.
         if let Some(object) = objects.remove(uid)
-            && let Some(alias) = alias(kind, &object)
+            && let Some(alias) = name_key(kind, &object)
             && objects
                 .get(&alias)
                 .is_some_and(|found| found.uid == object.uid)
@@ -169,23 +169,23 @@ impl ObjectCache {
 
     /// Returns the pod's namespace, node or owner of the given kind.
     pub(super) fn parent(&self, kind: ObjectKind, pod: &CachedPod) -> Option<Arc<CachedObject>> {
-        let place = &pod.object;
+        let object = &pod.object;
         let owner = |kind: &str| {
-            let mut owners = place.owners.iter();
+            let mut owners = object.owners.iter();
             owners
                 .find(|owner| *owner.kind == *kind)
                 .map(|owner| &*owner.uid)
         };
         match kind {
             ObjectKind::Pod => None,
-            ObjectKind::Namespace => self.object(kind, &join("", &place.namespace)),
+            ObjectKind::Namespace => self.object(kind, &join("", &object.namespace)),
             ObjectKind::Node => self.object(kind, &join("", &pod.node)),
             ObjectKind::Deployment => {
                 let set = self.parent(ObjectKind::ReplicaSet, pod);
                 let known = set.as_ref().and_then(|set| set.controller("Deployment"));
                 match known {
                     Some(deployment) => self.object(kind, &deployment.uid),
-                    None => self.object(kind, &join(&place.namespace, pod.deployment.as_deref()?)),
+                    None => self.object(kind, &join(&object.namespace, pod.deployment.as_deref()?)),
                 }
             }
             ObjectKind::ReplicaSet => self.object(kind, owner("ReplicaSet")?),

@@ -36,7 +36,7 @@ impl Consumer for RecordingOutput {
 }
 
 /// Sends the values 10, 15 and 25 at 100, 200 and 300 seconds, along with a start time metric.
-async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
+async fn send_points(arguments: &str, start: &str) -> Vec<(u64, f64)> {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.processor.metric_start_time.x", services);
     let output = Arc::<RecordingOutput>::default();
@@ -58,16 +58,16 @@ async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
 async fn start_time_follows_the_strategy() {
     let name = "process_start_time_seconds";
     let all = [(100, 10.0), (100, 15.0), (100, 25.0)];
-    assert_eq!(sent("", name).await, all);
-    let subtracted = sent("strategy = \"subtract_initial_point\"", name).await;
+    assert_eq!(send_points("", name).await, all);
+    let subtracted = send_points("strategy = \"subtract_initial_point\"", name).await;
     assert_eq!(subtracted, [(100, 5.0), (100, 15.0)]);
     let stated = [(50, 10.0), (50, 15.0), (50, 25.0)];
     let by_metric = "strategy = \"start_time_metric\"";
-    assert_eq!(sent(by_metric, name).await, stated);
+    assert_eq!(send_points(by_metric, name).await, stated);
     let pattern = format!("{by_metric}\nstart_time_metric_regex = \"^begun_.*\"");
-    assert_eq!(sent(&pattern, "begun_at").await, stated);
+    assert_eq!(send_points(&pattern, "begun_at").await, stated);
     // No metric matches, and the points are older than the process.
-    assert_eq!(sent(by_metric, "begun_at").await, all);
+    assert_eq!(send_points(by_metric, "begun_at").await, all);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn invalid_arguments_are_rejected() {
         ),
         ("strategy = \"none\"", "true_reset_point"),
     ] {
-        let wrong = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
-        assert!(wrong.contains(expected), "{arguments}: {wrong}");
+        let error = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
+        assert!(error.contains(expected), "{arguments}: {error}");
     }
 }

@@ -138,6 +138,7 @@ impl OperationBlock {
                 "aggregation_type",
             ],
         };
+
         let arguments = [
             ("label", !self.label.is_empty()),
             ("new_label", !self.new_label.is_empty()),
@@ -177,7 +178,7 @@ impl OperationBlock {
                 }
             }
             OperationAction::ExperimentalScaleValue => {
-                scale(metric, self.experimental_scale, selects)
+                scale_metric(metric, self.experimental_scale, selects)
             }
             _ if !is_whole => {}
             OperationAction::AddLabel => {
@@ -188,7 +189,7 @@ impl OperationBlock {
                 }
             }
             OperationAction::DeleteLabelValue => retain_points(metric, |point| {
-                label(point, &self.label) != Some(self.label_value.as_str())
+                string_label(point, &self.label) != Some(self.label_value.as_str())
             }),
             _ if matches!(metric.data, Some(Data::Summary(_))) => {}
             OperationAction::AggregateLabels => {
@@ -199,7 +200,7 @@ impl OperationBlock {
             }
             OperationAction::AggregateLabelValues => {
                 for attributes in point_attributes(metric) {
-                    let value = label(attributes, &self.label);
+                    let value = string_label(attributes, &self.label);
                     if self
                         .aggregated_values
                         .iter()
@@ -214,7 +215,7 @@ impl OperationBlock {
     }
 
     fn update_label(&self, attributes: &mut Vec<KeyValue>) {
-        let value = label(attributes, &self.label);
+        let value = string_label(attributes, &self.label);
         let action = self
             .value_actions
             .iter()
@@ -253,7 +254,7 @@ fn number_points(metric: &mut Metric) -> &mut [NumberDataPoint] {
     }
 }
 
-fn scale(metric: &mut Metric, factor: f64, selects: PointFilter<'_>) {
+fn scale_metric(metric: &mut Metric, factor: f64, selects: PointFilter<'_>) {
     for point in number_points(metric)
         .iter_mut()
         .filter(|point| selects(&point.attributes))
@@ -264,6 +265,7 @@ fn scale(metric: &mut Metric, factor: f64, selects: PointFilter<'_>) {
         });
         scale_exemplars(&mut point.exemplars, factor);
     }
+
     // A negative factor would reverse the order of the buckets.
     if factor < 0.0 {
         return;
@@ -331,7 +333,7 @@ pub(super) fn retain_points(metric: &mut Metric, keep: impl Fn(&[KeyValue]) -> b
 }
 
 /// Returns the value of an attribute if it is a string.
-pub(super) fn label<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a str> {
+pub(super) fn string_label<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a str> {
     match &attributes
         .iter()
         .find(|pair| pair.key == key)?
@@ -365,13 +367,13 @@ mod tests {
 
     use super::*;
 
-    fn scaling(factor: &str) -> Result<OperationBlock, String> {
+    fn scale_operation(factor: &str) -> Result<OperationBlock, String> {
         decode(&format!(
             "action = \"experimental_scale_value\"\nexperimental_scale = {factor}"
         ))
     }
 
-    fn histogram(sum: f64, offset: i32) -> Metric {
+    fn histogram_metric(sum: f64, offset: i32) -> Metric {
         let point = ExponentialHistogramDataPoint {
             scale: 1,
             sum: Some(sum),
@@ -394,10 +396,11 @@ mod tests {
     #[test]
     fn histograms_are_scaled_or_the_factor_causes_a_warning() {
         for (factor, expected, warns) in [
-            ("4.0", histogram(8.0, 5), false),
-            ("-4.0", histogram(2.0, 1), true),
+            ("4.0", histogram_metric(8.0, 5), false),
+            ("-4.0", histogram_metric(2.0, 1), true),
         ] {
-            let (operation, mut metric) = (scaling(factor).unwrap(), histogram(2.0, 1));
+            let operation = scale_operation(factor).unwrap();
+            let mut metric = histogram_metric(2.0, 1);
             operation.apply(&mut metric, true, &|_| true);
             assert_eq!(metric, expected, "{factor}");
             assert_eq!(operation.warnings().len(), usize::from(warns), "{factor}");
@@ -406,13 +409,13 @@ mod tests {
 
     #[test]
     fn zero_factor_is_an_error() {
-        let error = scaling("0.0").unwrap_err();
+        let error = scale_operation("0.0").unwrap_err();
         assert!(error.contains("other than 0"), "{error}");
     }
 
     #[test]
     fn argument_of_another_action_causes_a_warning() {
-        let warnings = scaling("2.0\nlabel = \"a\"").unwrap().warnings();
+        let warnings = scale_operation("2.0\nlabel = \"a\"").unwrap().warnings();
         assert_eq!(warnings, [("label", "has no effect with this action")]);
     }
 

@@ -18,7 +18,7 @@ use regex::Regex;
 use support::ArgumentError;
 
 use super::operation::{
-    AggregationType, OperationBlock, label, retain_points, set_label, unused_arguments,
+    AggregationType, OperationBlock, retain_points, set_label, string_label, unused_arguments,
 };
 
 /// One transformation.
@@ -143,7 +143,8 @@ impl TransformRule {
             MetricMatchType::Strict => search(&format!("^{}$", regex::escape(pattern))),
             MetricMatchType::Regexp => search(pattern),
         };
-        let (name, mut labels) = (compile(&block.include).context("include")?, Vec::new());
+        let name = compile(&block.include).context("include")?;
+        let mut labels = Vec::new();
         for (key, pattern) in &block.experimental_match_labels {
             labels.push((
                 key.clone(),
@@ -158,9 +159,9 @@ impl TransformRule {
     }
 
     fn matches_point(&self, attributes: &[KeyValue]) -> bool {
-        self.labels
-            .iter()
-            .all(|(key, pattern)| pattern.is_match(label(attributes, key).unwrap_or_default()))
+        self.labels.iter().all(|(key, pattern)| {
+            pattern.is_match(string_label(attributes, key).unwrap_or_default())
+        })
     }
 
     fn matches(&self, metric: &mut Metric) -> bool {
@@ -229,7 +230,7 @@ impl TransformRule {
             .extract(metrics)
             .into_iter()
             .map(|metric| self.with_captures(metric));
-        if let Some(mut combined) = parts.reduce(concatenate) {
+        if let Some(mut combined) = parts.reduce(concatenate_metrics) {
             combined.name.clone_from(&self.block.new_name);
             combined.description.clear();
             self.block.aggregation_type.apply(&mut combined);
@@ -297,7 +298,7 @@ impl TransformRule {
 }
 
 /// Joins two metrics of the same type.
-fn concatenate(mut first: Metric, second: Metric) -> Metric {
+fn concatenate_metrics(mut first: Metric, second: Metric) -> Metric {
     match first.data.as_mut().zip(second.data) {
         Some((Data::Gauge(to), Data::Gauge(from))) => to.data_points.extend(from.data_points),
         Some((Data::Sum(to), Data::Sum(from))) => to.data_points.extend(from.data_points),

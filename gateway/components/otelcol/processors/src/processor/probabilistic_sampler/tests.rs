@@ -183,7 +183,8 @@ fn keeps_the_percentage_and_complete_traces() {
         assert!((0.19..0.21).contains(&share), "{mode} keeps {share}");
         let (first, second) = kept.split_at(kept.len() / 2);
         let ids = |spans: &[Span]| spans.iter().map(|span| span.trace_id.clone()).collect();
-        let (first, second): (Vec<_>, Vec<_>) = (ids(first), ids(second));
+        let first: Vec<_> = ids(first);
+        let second: Vec<_> = ids(second);
         assert_eq!(first, second, "{mode} splits traces");
     }
 }

@@ -323,7 +323,8 @@ fn rewrite(
 ) -> Option<Vec<u8>> {
     let list = Fields::new(value).filter(|field| field.number == number);
     let list = list.last()?.value.bytes()?;
-    let (mut out, mut is_changed) = (Vec::new(), false);
+    let mut out = Vec::new();
+    let mut is_changed = false;
     for field in Fields::new(list) {
         let part = field.value.bytes().filter(|_| field.number == 1);
         match part.map_or(ElementOutcome::Kept, &mut change) {

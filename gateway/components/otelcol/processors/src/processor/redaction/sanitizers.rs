@@ -178,7 +178,8 @@ impl Sanitizers {
 
     /// Returns a span's sanitized name, if it changes.
     pub(super) fn span_name(&self, span: Span<'_>) -> Option<String> {
-        let (name, kind) = (span.name(), span.kind());
+        let name = span.name();
+        let kind = span.kind();
         let get = |wanted: &str| {
             let found = span.attributes().find(|attribute| attribute.key == wanted);
             found.map(|attribute| attribute.value)

@@ -326,7 +326,9 @@ fn urls_and_statements_are_sanitized() {
         }",
     )
     .unwrap();
-    let (internal, server, client) = (1, 2, 3);
+    let internal = 1;
+    let server = 2;
+    let client = 3;
     for (name, kind, attributes, expected) in [
         (
             "GET /users/12",

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use transport::backoff::Backoff;
 
 use super::{
-    detected::{DetectedAttributes, DetectionError, text},
+    detected::{DetectedAttributes, DetectionError, text_at},
     kubernetes,
     toggles::attribute_catalog,
 };
@@ -50,30 +50,30 @@ pub(super) struct RetryPolicy {
 /// An IMDS client, with an IMDSv2 token if one is available.
 struct ImdsClient<'a> {
     host_env: &'a HostEnvironment,
-    place: String,
+    endpoint: String,
     token: Option<String>,
     retry: RetryPolicy,
 }
 
 impl<'a> ImdsClient<'a> {
     async fn open(host_env: &'a HostEnvironment, retry: RetryPolicy) -> Self {
-        let place = host_env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-        let place = place.unwrap_or_else(|| METADATA.to_owned());
-        let place = place.trim_end_matches('/').to_owned();
+        let endpoint = host_env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
+        let endpoint = endpoint.unwrap_or_else(|| METADATA.to_owned());
+        let endpoint = endpoint.trim_end_matches('/').to_owned();
         let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "21600")];
-        let url = format!("{place}/latest/api/token");
+        let url = format!("{endpoint}/latest/api/token");
         let token = host_env.fetch(Method::PUT, &url, &lifetime).await;
         Self {
             // Fall back to IMDSv1.
             token: token.ok(),
             host_env,
-            place,
+            endpoint,
             retry,
         }
     }
 
     async fn get(&self, path: &str) -> Result<String, ComponentError> {
-        let url = format!("{}/latest/{path}", self.place);
+        let url = format!("{}/latest/{path}", self.endpoint);
         let token = self.token.as_deref();
         let headers: Vec<_> = token
             .map(|text| ("X-aws-ec2-metadata-token", text))
@@ -87,7 +87,7 @@ impl<'a> ImdsClient<'a> {
                     tokio::time::sleep(backoff.next_delay()).await;
                     attempt += 1;
                 }
-                answer => return answer,
+                result => return result,
             }
         }
     }
@@ -95,12 +95,12 @@ impl<'a> ImdsClient<'a> {
     async fn document(&self) -> Result<Json, DetectionError> {
         let document = self.get("dynamic/instance-identity/document").await;
         let document = document.map_err(|error| DetectionError::Failed(error.to_string()))?;
-        let wrong = |error| {
+        let invalid = |error| {
             DetectionError::Failed(format!(
                 "instance identity document is not valid JSON: {error}"
             ))
         };
-        serde_json::from_str(&document).map_err(wrong)
+        serde_json::from_str(&document).map_err(invalid)
     }
 }
 
@@ -111,18 +111,19 @@ pub(super) async fn ec2(
 ) -> Detected {
     let instance = ImdsClient::open(host_env, retry).await;
     instance.get("meta-data/instance-id").await?;
-    let about = instance.document().await?;
+    let document = instance.document().await?;
     let name = instance
         .get("meta-data/hostname")
         .await
         .map_err(|error| DetectionError::Failed(error.to_string()))?;
+
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_ec2"),
         ("host.name", &*name),
     ];
-    let mut found = DetectedAttributes::conventional(fixed).pick(
-        &about,
+    let mut attributes = DetectedAttributes::conventional(fixed).pick(
+        &document,
         &[
             ("cloud.region", "/region"),
             ("cloud.account.id", "/accountId"),
@@ -132,6 +133,7 @@ pub(super) async fn ec2(
             ("host.type", "/instanceType"),
         ],
     );
+
     if !tags.is_empty() {
         // Tags are optional, so errors are ignored.
         let names = instance
@@ -143,25 +145,26 @@ pub(super) async fn ec2(
                 .get(&format!("meta-data/tags/instance/{name}"))
                 .await
             {
-                found.add_tags("ec2.tag.", tags, [(name, value)]);
+                attributes.add_tags("ec2.tag.", tags, [(name, value)]);
             }
         }
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 pub(super) async fn ecs(host_env: &HostEnvironment) -> Detected {
-    let place = host_env.variable("ECS_CONTAINER_METADATA_URI_V4");
-    let place = place.or_else(|| host_env.variable("ECS_CONTAINER_METADATA_URI"));
-    let place = place.ok_or_else(|| {
+    let endpoint = host_env.variable("ECS_CONTAINER_METADATA_URI_V4");
+    let endpoint = endpoint.or_else(|| host_env.variable("ECS_CONTAINER_METADATA_URI"));
+    let endpoint = endpoint.ok_or_else(|| {
         "ECS_CONTAINER_METADATA_URI_V4 and ECS_CONTAINER_METADATA_URI are not set".to_owned()
     })?;
     let task = host_env
-        .json(&format!("{place}/task"), &[])
+        .json(&format!("{endpoint}/task"), &[])
         .await
         .map_err(|error| DetectionError::Failed(error.to_string()))?;
+
     let fixed = [("cloud.provider", "aws"), ("cloud.platform", "aws_ecs")];
-    let mut found = DetectedAttributes::conventional(fixed).pick(
+    let mut attributes = DetectedAttributes::conventional(fixed).pick(
         &task,
         &[
             ("aws.ecs.task.arn", "/TaskARN"),
@@ -169,57 +172,68 @@ pub(super) async fn ecs(host_env: &HostEnvironment) -> Detected {
             ("aws.ecs.task.revision", "/Revision"),
         ],
     );
-    let name = text(&task, "/TaskARN");
+
+    let name = text_at(&task, "/TaskARN");
     // arn:aws:ecs:<region>:<account>:task/<cluster>/<id>
     let parts: Vec<&str> = name.split(':').collect();
     let part = |index: usize| parts.get(index).copied().filter(|part| !part.is_empty());
-    let (region, account) = (part(3), part(4));
-    found.add_known("cloud.region", region);
-    found.add_known("cloud.account.id", account);
-    found.add_known(
+    let region = part(3);
+    let account = part(4);
+    attributes.add_known("cloud.region", region);
+    attributes.add_known("cloud.account.id", account);
+    attributes.add_known(
         "aws.ecs.task.id",
         part(5).and_then(|task| task.rsplit('/').next()),
     );
-    let (region, account) = (region.unwrap_or_default(), account.unwrap_or_default());
-    let cluster = match text(&task, "/Cluster") {
+
+    let region = region.unwrap_or_default();
+    let account = account.unwrap_or_default();
+    let cluster = match text_at(&task, "/Cluster") {
         cluster if cluster.contains(':') => cluster,
         cluster => format!("arn:aws:ecs:{region}:{account}:cluster/{cluster}"),
     };
-    found.add("aws.ecs.cluster.arn", &*cluster);
-    let zone = text(&task, "/AvailabilityZone");
-    found.add_known(
+    attributes.add("aws.ecs.cluster.arn", &*cluster);
+    let zone = text_at(&task, "/AvailabilityZone");
+    attributes.add_known(
         "cloud.availability_zone",
         Some(zone).filter(|zone| !zone.is_empty()),
     );
-    let launch = text(&task, "/LaunchType").to_lowercase();
+    let launch = text_at(&task, "/LaunchType").to_lowercase();
     let launch = Some(launch).filter(|launch| matches!(&**launch, "ec2" | "fargate"));
-    found.add_known("aws.ecs.launchtype", launch);
-    let own = host_env.json(&place, &[]).await?;
-    add_logs(&mut found, &task, &text(&own, "/DockerId"), account);
-    Ok(found)
+    attributes.add_known("aws.ecs.launchtype", launch);
+
+    let own = host_env.json(&endpoint, &[]).await?;
+    add_logs(&mut attributes, &task, &text_at(&own, "/DockerId"), account);
+    Ok(attributes)
 }
 
 /// Adds the log groups and streams of the task's other containers.
-fn add_logs(found: &mut DetectedAttributes, task: &Json, own: &str, account: &str) {
+fn add_logs(attributes: &mut DetectedAttributes, task: &Json, own: &str, account: &str) {
     let containers = task["Containers"].as_array().into_iter().flatten();
     let others = containers.filter(|container| {
-        let is = |place, wanted: &str| text(container, place) == wanted;
+        let is = |pointer, wanted: &str| text_at(container, pointer) == wanted;
         is("/Type", "NORMAL")
             && is("/KnownStatus", "RUNNING")
             && is("/LogDriver", "awslogs")
             && !is("/DockerId", own)
     });
-    let (mut groups, mut streams) = (Vec::new(), Vec::new());
-    let (mut group_names, mut stream_names) = (Vec::new(), Vec::new());
+
+    let mut groups = Vec::new();
+    let mut streams = Vec::new();
+    let mut group_names = Vec::new();
+    let mut stream_names = Vec::new();
     for container in others {
-        let option = |name| text(container, &format!("/LogOptions/awslogs-{name}"));
-        let (region, group, stream) = (option("region"), option("group"), option("stream"));
+        let option = |name| text_at(container, &format!("/LogOptions/awslogs-{name}"));
+        let region = option("region");
+        let group = option("group");
+        let stream = option("stream");
         let name = format!("arn:aws:logs:{region}:{account}:log-group:{group}");
         stream_names.push(format!("{name}:log-stream:{stream}"));
         group_names.push(name);
         groups.push(group);
         streams.push(stream);
     }
+
     if !groups.is_empty() {
         for (attribute, texts) in [
             ("aws.log.group.names", groups),
@@ -227,7 +241,7 @@ fn add_logs(found: &mut DetectedAttributes, task: &Json, own: &str, account: &st
             ("aws.log.stream.names", streams),
             ("aws.log.stream.arns", stream_names),
         ] {
-            found.add(attribute, Encoded::texts(texts.iter().map(String::as_str)));
+            attributes.add(attribute, Encoded::texts(texts.iter().map(String::as_str)));
         }
     }
 }
@@ -236,7 +250,7 @@ pub(super) async fn eks(host_env: &HostEnvironment) -> Detected {
     if !kubernetes::is_eks(host_env).await? {
         return Err(DetectionError::Missing("not running on EKS".to_owned()));
     }
-    let mut found = DetectedAttributes::conventional([
+    let mut attributes = DetectedAttributes::conventional([
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_eks"),
     ]);
@@ -245,24 +259,24 @@ pub(super) async fn eks(host_env: &HostEnvironment) -> Detected {
         backoff_max: BACKOFF,
     };
     // Nodes may block IMDS access from pods.
-    if let Ok(about) = ImdsClient::open(host_env, once).await.document().await {
-        found = found.pick(&about, &[("cloud.account.id", "/accountId")]);
+    if let Ok(document) = ImdsClient::open(host_env, once).await.document().await {
+        attributes = attributes.pick(&document, &[("cloud.account.id", "/accountId")]);
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 pub(super) fn elasticbeanstalk(host_env: &HostEnvironment) -> Detected {
     let file = host_env.file("/var/elasticbeanstalk/xray/environment.conf");
     let file = file.map_err(|error| format!("failed to read the X-Ray configuration: {error}"))?;
-    let wrong =
+    let invalid =
         |error| DetectionError::Failed(format!("X-Ray configuration is not valid JSON: {error}"));
-    let about: Json = serde_json::from_str(&file).map_err(wrong)?;
+    let document: Json = serde_json::from_str(&file).map_err(invalid)?;
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_elastic_beanstalk"),
     ];
     Ok(DetectedAttributes::conventional(fixed).pick(
-        &about,
+        &document,
         &[
             ("service.instance.id", "/deployment_id"),
             ("deployment.environment", "/environment_name"),
@@ -279,23 +293,24 @@ pub(super) fn lambda(host_env: &HostEnvironment) -> Detected {
         ("cloud.platform", "aws_lambda"),
         ("faas.name", &*name),
     ];
-    let mut found = DetectedAttributes::conventional(fixed);
-    let (group, stream) = ("AWS_LAMBDA_LOG_GROUP_NAME", "AWS_LAMBDA_LOG_STREAM_NAME");
+    let mut attributes = DetectedAttributes::conventional(fixed);
+    let group = "AWS_LAMBDA_LOG_GROUP_NAME";
+    let stream = "AWS_LAMBDA_LOG_STREAM_NAME";
     for (attribute, variable) in [
         ("cloud.region", "AWS_REGION"),
         ("faas.version", "AWS_LAMBDA_FUNCTION_VERSION"),
         ("faas.instance", stream),
         ("faas.max_memory", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE"),
     ] {
-        found.add_known(attribute, host_env.variable(variable));
+        attributes.add_known(attribute, host_env.variable(variable));
     }
     for (attribute, variable) in [
         ("aws.log.group.names", group),
         ("aws.log.stream.names", stream),
     ] {
         if let Some(value) = host_env.variable(variable) {
-            found.add(attribute, Encoded::texts([&*value]));
+            attributes.add(attribute, Encoded::texts([&*value]));
         }
     }
-    Ok(found)
+    Ok(attributes)
 }

@@ -187,11 +187,11 @@ pub(super) struct NovaBlock {
 }
 
 /// Compiles the regular expressions of an argument.
-pub(super) fn patterns(
+pub(super) fn compile_patterns(
     argument: &'static str,
     sources: &[String],
 ) -> Result<Vec<Regex>, ArgumentError> {
-    let wrong = |error| {
+    let invalid = |error| {
         ArgumentError::new(
             argument,
             format!("contains an invalid regular expression: {error}"),
@@ -199,32 +199,32 @@ pub(super) fn patterns(
     };
     sources
         .iter()
-        .map(|source| search(source).map_err(wrong))
+        .map(|source| search(source).map_err(invalid))
         .collect()
 }
 
 impl AzureBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        patterns("tags", &self.tags).map(drop)
+        compile_patterns("tags", &self.tags).map(drop)
     }
 }
 
 impl NovaBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        patterns("labels", &self.labels).map(drop)
+        compile_patterns("labels", &self.labels).map(drop)
     }
 }
 
 impl Ec2Block {
     fn check(&self) -> Result<(), ArgumentError> {
-        patterns("tags", &self.tags).map(drop)
+        compile_patterns("tags", &self.tags).map(drop)
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let why = "are read from the instance metadata service instead of the EC2 API; the instance \
              must allow tags in its metadata";
-        let is_asked = !self.tags.is_empty() && !self.tags_from_imds;
-        is_asked.then_some(("tags", why))
+        let is_requested = !self.tags.is_empty() && !self.tags_from_imds;
+        is_requested.then_some(("tags", why))
     }
 }
 
@@ -232,7 +232,7 @@ impl EksBlock {
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let why = "enables k8s.cluster.name, which is not detected because it requires the EC2 API; \
              set it in OTEL_RESOURCE_ATTRIBUTES and add the env detector";
-        let is_asked = self.resource_attributes.has("k8s.cluster.name");
-        is_asked.then_some(("resource_attributes", why))
+        let is_requested = self.resource_attributes.has("k8s.cluster.name");
+        is_requested.then_some(("resource_attributes", why))
     }
 }

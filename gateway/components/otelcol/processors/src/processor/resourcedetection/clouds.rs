@@ -6,7 +6,7 @@ use otelcol_shared::host_env::HostEnvironment;
 use regex::Regex;
 
 use super::{
-    detected::{DetectedAttributes, DetectionError, text},
+    detected::{DetectedAttributes, DetectionError, text_at},
     toggles::attribute_catalog,
 };
 
@@ -43,16 +43,16 @@ pub(super) async fn akamai(host_env: &HostEnvironment) -> Detected {
     let accept = ("Accept", "application/json");
     let url = format!("{METADATA}/v1/token");
     let headers = [accept, ("Metadata-Token-Expiry-Seconds", "3600")];
-    let answer = host_env.fetch(Method::PUT, &url, &headers).await?;
+    let response = host_env.fetch(Method::PUT, &url, &headers).await?;
     // The response is a JSON array with one string.
-    let token = answer.trim_matches(['[', ']', '"', ' ']);
+    let token = response.trim_matches(['[', ']', '"', ' ']);
     let url = format!("{METADATA}/v1/instance");
-    let about = host_env
+    let metadata = host_env
         .json(&url, &[accept, ("Metadata-Token", token)])
         .await?;
     Ok(
         DetectedAttributes::conventional([("cloud.provider", "akamai_cloud")]).pick(
-            &about,
+            &metadata,
             &[
                 ("cloud.region", "/region"),
                 ("host.id", "/id"),
@@ -105,24 +105,24 @@ pub(super) async fn tencent_cvm(host_env: &HostEnvironment) -> Detected {
         ("host.image.id", "instance/image-id"),
         ("host.type", "instance/instance-type"),
     ];
-    let place = "http://metadata.tencentyun.com/latest/meta-data/";
-    fetch_strings(host_env, place, &[], fixed, &texts).await
+    let base_url = "http://metadata.tencentyun.com/latest/meta-data/";
+    fetch_strings(host_env, base_url, &[], fixed, &texts).await
 }
 
 /// Fetches one attribute per path below a base URL.
 async fn fetch_strings(
     host_env: &HostEnvironment,
-    place: &str,
+    base_url: &str,
     headers: &[(&str, &str)],
     fixed: [(&str, &str); 2],
     texts: &[(&str, &str)],
 ) -> Detected {
-    let mut found = DetectedAttributes::conventional(fixed);
+    let mut attributes = DetectedAttributes::conventional(fixed);
     for (name, path) in texts {
-        let text = host_env.get(&format!("{place}{path}"), headers).await?;
-        found.add(name, &*text);
+        let text = host_env.get(&format!("{base_url}{path}"), headers).await?;
+        attributes.add(name, &*text);
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 /// Fetches Azure's compute metadata.
@@ -133,10 +133,10 @@ async fn azure_compute(host_env: &HostEnvironment) -> Result<serde_json::Value, 
 }
 
 pub(super) async fn azure(host_env: &HostEnvironment, tags: &[Regex]) -> Detected {
-    let about = azure_compute(host_env).await?;
+    let metadata = azure_compute(host_env).await?;
     let fixed = [("cloud.provider", "azure"), ("cloud.platform", "azure.vm")];
-    let mut found = DetectedAttributes::conventional(fixed).pick(
-        &about,
+    let mut attributes = DetectedAttributes::conventional(fixed).pick(
+        &metadata,
         &[
             ("cloud.region", "/location"),
             ("host.id", "/vmId"),
@@ -146,27 +146,27 @@ pub(super) async fn azure(host_env: &HostEnvironment, tags: &[Regex]) -> Detecte
             ("azure.resourcegroup.name", "/resourceGroupName"),
         ],
     );
-    let filled = |place| Some(text(&about, place)).filter(|text| !text.is_empty());
+    let filled = |pointer| Some(text_at(&metadata, pointer)).filter(|text| !text.is_empty());
     let name = filled("/osProfile/computerName").or_else(|| filled("/name"));
-    found.add_known("host.name", name);
-    found.add_known("cloud.availability_zone", filled("/zone"));
-    found.add_known("azure.vm.scaleset.name", filled("/vmScaleSetName"));
-    let list = about["tagsList"].as_array().into_iter().flatten();
-    let pairs = list.filter_map(|tag| Some((tag["name"].as_str()?, text(tag, "/value"))));
-    found.add_tags("azure.tag.", tags, pairs);
-    Ok(found)
+    attributes.add_known("host.name", name);
+    attributes.add_known("cloud.availability_zone", filled("/zone"));
+    attributes.add_known("azure.vm.scaleset.name", filled("/vmScaleSetName"));
+    let list = metadata["tagsList"].as_array().into_iter().flatten();
+    let pairs = list.filter_map(|tag| Some((tag["name"].as_str()?, text_at(tag, "/value"))));
+    attributes.add_tags("azure.tag.", tags, pairs);
+    Ok(attributes)
 }
 
 pub(super) async fn aks(host_env: &HostEnvironment) -> Detected {
     if host_env.variable("KUBERNETES_SERVICE_HOST").is_none() {
         return Ok(DetectedAttributes::default());
     }
-    let about = azure_compute(host_env).await?;
-    let group = text(&about, "/resourceGroupName");
+    let metadata = azure_compute(host_env).await?;
+    let group = text_at(&metadata, "/resourceGroupName");
     let fixed = [("cloud.provider", "azure"), ("cloud.platform", "azure.aks")];
-    let mut found = DetectedAttributes::conventional(fixed);
-    found.add("k8s.cluster.name", aks_cluster(&group));
-    Ok(found)
+    let mut attributes = DetectedAttributes::conventional(fixed);
+    attributes.add("k8s.cluster.name", aks_cluster(&group));
+    Ok(attributes)
 }
 
 /// Extracts the cluster from a node resource group name of the form
@@ -179,12 +179,12 @@ fn aks_cluster(group: &str) -> &str {
 }
 
 pub(super) async fn digitalocean(host_env: &HostEnvironment) -> Detected {
-    let about = host_env
+    let metadata = host_env
         .json(&format!("{METADATA}/metadata/v1.json"), &[])
         .await?;
     Ok(
         DetectedAttributes::conventional([("cloud.provider", "digitalocean")]).pick(
-            &about,
+            &metadata,
             &[
                 ("cloud.region", "/region"),
                 ("host.id", "/droplet_id"),
@@ -195,11 +195,11 @@ pub(super) async fn digitalocean(host_env: &HostEnvironment) -> Detected {
 }
 
 pub(super) async fn upcloud(host_env: &HostEnvironment) -> Detected {
-    let about = host_env
+    let metadata = host_env
         .json(&format!("{METADATA}/metadata/v1.json"), &[])
         .await?;
     Ok(DetectedAttributes::conventional([]).pick(
-        &about,
+        &metadata,
         &[
             ("cloud.provider", "/cloud_name"),
             ("cloud.region", "/region"),
@@ -210,17 +210,17 @@ pub(super) async fn upcloud(host_env: &HostEnvironment) -> Detected {
 }
 
 pub(super) async fn vultr(host_env: &HostEnvironment) -> Detected {
-    let about = host_env.json(&format!("{METADATA}/v1.json"), &[]).await?;
-    let id = match text(&about, "/instance-v2-id") {
-        id if id.is_empty() => text(&about, "/instanceid"),
+    let metadata = host_env.json(&format!("{METADATA}/v1.json"), &[]).await?;
+    let id = match text_at(&metadata, "/instance-v2-id") {
+        id if id.is_empty() => text_at(&metadata, "/instanceid"),
         id => id,
     };
-    let region = text(&about, "/region/regioncode").to_lowercase();
+    let region = text_at(&metadata, "/region/regioncode").to_lowercase();
     Ok(DetectedAttributes::conventional([
         ("cloud.provider", "vultr"),
         ("cloud.region", &region),
         ("host.id", &id),
-        ("host.name", &text(&about, "/hostname")),
+        ("host.name", &text_at(&metadata, "/hostname")),
     ]))
 }
 
@@ -248,42 +248,44 @@ pub(super) async fn hetzner(host_env: &HostEnvironment) -> Detected {
 }
 
 pub(super) async fn nova(host_env: &HostEnvironment, labels: &[Regex]) -> Detected {
-    let about = host_env
+    let metadata = host_env
         .json(&format!("{METADATA}/openstack/latest/meta_data.json"), &[])
         .await?;
-    for (place, what) in [("/uuid", "id"), ("/hostname", "name")] {
-        if text(&about, place).is_empty() {
+    for (pointer, what) in [("/uuid", "id"), ("/hostname", "name")] {
+        if text_at(&metadata, pointer).is_empty() {
             return Err(DetectionError::Missing(format!(
                 "OpenStack metadata has no instance {what}"
             )));
         }
     }
+
     let fixed = [
         ("cloud.provider", "openstack"),
         ("cloud.platform", "openstack_nova"),
     ];
-    let mut found = DetectedAttributes::conventional(fixed).pick(
-        &about,
+    let mut attributes = DetectedAttributes::conventional(fixed).pick(
+        &metadata,
         &[
             ("cloud.availability_zone", "/availability_zone"),
             ("host.id", "/uuid"),
             ("host.name", "/hostname"),
         ],
     );
+
     // Available only if the EC2-compatible API is enabled.
     let kind = host_env
         .get(&format!("{METADATA}/latest/meta-data/instance-type"), &[])
         .await;
-    found.add_known("host.type", kind.ok().filter(|kind| !kind.is_empty()));
-    let meta = about["meta"].as_object().into_iter().flatten();
+    attributes.add_known("host.type", kind.ok().filter(|kind| !kind.is_empty()));
+    let meta = metadata["meta"].as_object().into_iter().flatten();
     let pairs = meta.filter_map(|(key, value)| Some((&**key, value.as_str()?.to_owned())));
-    found.add_tags("openstack.nova.meta.", labels, pairs);
-    Ok(found)
+    attributes.add_tags("openstack.nova.meta.", labels, pairs);
+    Ok(attributes)
 }
 
 pub(super) async fn oraclecloud(host_env: &HostEnvironment) -> Detected {
     let url = format!("{METADATA}/opc/v2/instance/");
-    let about = host_env
+    let metadata = host_env
         .json(&url, &[("Authorization", "Bearer Oracle")])
         .await?;
     let fixed = [
@@ -291,7 +293,7 @@ pub(super) async fn oraclecloud(host_env: &HostEnvironment) -> Detected {
         ("cloud.platform", "oracle_cloud_oke"),
     ];
     Ok(DetectedAttributes::conventional(fixed).pick(
-        &about,
+        &metadata,
         &[
             ("cloud.region", "/canonicalRegionName"),
             ("cloud.availability_zone", "/availabilityDomain"),
@@ -305,15 +307,15 @@ pub(super) async fn oraclecloud(host_env: &HostEnvironment) -> Detected {
 }
 
 pub(super) async fn scaleway(host_env: &HostEnvironment) -> Detected {
-    let about = host_env
+    let metadata = host_env
         .json("http://169.254.42.42/conf?format=json", &[])
         .await?;
     let fixed = [
         ("cloud.provider", "scaleway_cloud"),
         ("cloud.platform", "scaleway_cloud_compute"),
     ];
-    let mut found = DetectedAttributes::conventional(fixed).pick(
-        &about,
+    let mut attributes = DetectedAttributes::conventional(fixed).pick(
+        &metadata,
         &[
             ("cloud.account.id", "/organization"),
             ("cloud.availability_zone", "/location/zone_id"),
@@ -324,10 +326,10 @@ pub(super) async fn scaleway(host_env: &HostEnvironment) -> Detected {
             ("host.type", "/commercial_type"),
         ],
     );
-    let zone = text(&about, "/location/zone_id");
-    found.add_known(
+    let zone = text_at(&metadata, "/location/zone_id");
+    attributes.add_known(
         "cloud.region",
         zone.rsplit_once('-').map(|(region, _)| region),
     );
-    Ok(found)
+    Ok(attributes)
 }

@@ -11,7 +11,7 @@ use transport::backoff::Backoff;
 use super::{
     Arguments, ResourceDetector,
     aws::{self, RetryPolicy},
-    blocks::{DetectorBlocks, patterns},
+    blocks::{DetectorBlocks, compile_patterns},
     clouds,
     detected::{DetectedAttributes, DetectionError},
     gcp, kubernetes, local, system,
@@ -27,14 +27,15 @@ impl Arguments {
         host_env: &HostEnvironment,
     ) -> (DetectedAttributes, Vec<String>) {
         let until = Instant::now() + self.timeout;
-        let asked = self
+        let detections = self
             .detectors
             .iter()
             .map(|one| self.detect_until(*one, host_env, until));
-        let (mut all, mut failures) = (DetectedAttributes::default(), Vec::new());
-        for (detector, answer) in self.detectors.iter().zip(join_all(asked).await) {
-            match answer {
-                Ok(found) => all.merge(found),
+        let mut all = DetectedAttributes::default();
+        let mut failures = Vec::new();
+        for (detector, result) in self.detectors.iter().zip(join_all(detections).await) {
+            match result {
+                Ok(attributes) => all.merge(attributes),
                 Err(why) => failures.push(format!("{}: {why}", detector.as_str())),
             }
         }
@@ -51,10 +52,11 @@ impl Arguments {
         let fails = self.fail_on_missing_metadata || self.blocks.fails(detector);
         let mut last = DetectionError::Missing(format!("timed out after {:?}", self.timeout));
         let mut backoff = Backoff::new(RETRY_AFTER, Duration::MAX);
-        let asked = timeout_at(until, async {
+
+        let detection = timeout_at(until, async {
             loop {
                 match self.blocks.detect_once(detector, host_env, fails).await {
-                    Ok(found) => return found,
+                    Ok(attributes) => return attributes,
                     Err(DetectionError::Missing(why)) if !fails => {
                         tracing::debug!(
                             detector = detector.as_str(),
@@ -67,8 +69,9 @@ impl Arguments {
                 sleep(backoff.next_delay()).await;
             }
         });
-        match (asked.await, last) {
-            (Ok(found), _) => Ok(found),
+
+        match (detection.await, last) {
+            (Ok(attributes), _) => Ok(attributes),
             (Err(_), DetectionError::Missing(_)) if !fails => Ok(DetectedAttributes::default()),
             (Err(_), error) => Err(error.why()),
         }
@@ -97,6 +100,7 @@ impl DetectorBlocks {
         fails: bool,
     ) -> Result<DetectedAttributes, DetectionError> {
         let compile = |error: ArgumentError| DetectionError::Failed(error.to_string());
+
         Ok(match detector {
             ResourceDetector::Akamai => clouds::akamai(host_env)
                 .await?
@@ -105,35 +109,35 @@ impl DetectorBlocks {
                 .await?
                 .only(&self.aks.resource_attributes),
             ResourceDetector::AlibabaEcs => {
-                let found = clouds::alibaba_ecs(host_env).await?;
-                found.only(&self.alibaba_ecs.resource_attributes)
+                let attributes = clouds::alibaba_ecs(host_env).await?;
+                attributes.only(&self.alibaba_ecs.resource_attributes)
             }
             ResourceDetector::Azure => {
-                let tags = patterns("tags", &self.azure.tags).map_err(compile)?;
+                let tags = compile_patterns("tags", &self.azure.tags).map_err(compile)?;
                 clouds::azure(host_env, &tags)
                     .await?
                     .only(&self.azure.resource_attributes)
             }
             ResourceDetector::Consul => {
-                let found = local::consul(host_env, &self.consul).await?;
-                found.only(&self.consul.resource_attributes)
+                let attributes = local::consul(host_env, &self.consul).await?;
+                attributes.only(&self.consul.resource_attributes)
             }
             ResourceDetector::Digitalocean => {
-                let found = clouds::digitalocean(host_env).await?;
-                found.only(&self.digitalocean.resource_attributes)
+                let attributes = clouds::digitalocean(host_env).await?;
+                attributes.only(&self.digitalocean.resource_attributes)
             }
             ResourceDetector::Docker => local::docker()
                 .await?
                 .only(&self.docker.resource_attributes),
             ResourceDetector::Dynatrace => local::dynatrace(host_env)?,
             ResourceDetector::Ec2 => {
-                let tags = patterns("tags", &self.ec2.tags).map_err(compile)?;
+                let tags = compile_patterns("tags", &self.ec2.tags).map_err(compile)?;
                 let retry = RetryPolicy {
                     attempts: self.ec2.max_attempts,
                     backoff_max: self.ec2.max_backoff,
                 };
-                let found = aws::ec2(host_env, retry, &tags).await?;
-                found.only(&self.ec2.resource_attributes)
+                let attributes = aws::ec2(host_env, retry, &tags).await?;
+                attributes.only(&self.ec2.resource_attributes)
             }
             ResourceDetector::Ecs => aws::ecs(host_env)
                 .await?
@@ -142,13 +146,13 @@ impl DetectorBlocks {
                 .await?
                 .only(&self.eks.resource_attributes),
             ResourceDetector::Elasticbeanstalk => {
-                let found = aws::elasticbeanstalk(host_env)?;
-                found.only(&self.elasticbeanstalk.resource_attributes)
+                let attributes = aws::elasticbeanstalk(host_env)?;
+                attributes.only(&self.elasticbeanstalk.resource_attributes)
             }
             ResourceDetector::Env => local::env(host_env)?,
             ResourceDetector::Gcp => {
-                let found = gcp::gcp(host_env, fails).await?;
-                gcp::rename(found.only(&self.gcp.resource_attributes))
+                let attributes = gcp::gcp(host_env, fails).await?;
+                gcp::rename_attributes(attributes.only(&self.gcp.resource_attributes))
             }
             ResourceDetector::Heroku => {
                 local::heroku(host_env)?.only(&self.heroku.resource_attributes)
@@ -158,20 +162,23 @@ impl DetectorBlocks {
                 .only(&self.hetzner.resource_attributes),
             ResourceDetector::Kubeadm => {
                 let block = &self.kubeadm;
-                let found = kubernetes::kubeadm(host_env, block.auth_type, &block.context).await?;
-                found.only(&block.resource_attributes)
+                let attributes =
+                    kubernetes::detect_kubeadm(host_env, block.auth_type, &block.context).await?;
+                attributes.only(&block.resource_attributes)
             }
             ResourceDetector::KubernetesNode => {
                 let block = &self.kubernetes_node;
-                let (context, variable) = (&block.context, &block.node_from_env_var);
-                let found = kubernetes::node(host_env, block.auth_type, context, variable).await?;
-                found.only(&block.resource_attributes)
+                let context = &block.context;
+                let variable = &block.node_from_env_var;
+                let attributes =
+                    kubernetes::detect_node(host_env, block.auth_type, context, variable).await?;
+                attributes.only(&block.resource_attributes)
             }
             ResourceDetector::Lambda => {
                 aws::lambda(host_env)?.only(&self.lambda.resource_attributes)
             }
             ResourceDetector::Nova => {
-                let labels = patterns("labels", &self.nova.labels).map_err(compile)?;
+                let labels = compile_patterns("labels", &self.nova.labels).map_err(compile)?;
                 clouds::nova(host_env, &labels)
                     .await?
                     .only(&self.nova.resource_attributes)
@@ -179,19 +186,19 @@ impl DetectorBlocks {
             // Validation already warned that it is not supported.
             ResourceDetector::Openshift => DetectedAttributes::default(),
             ResourceDetector::Oraclecloud => {
-                let found = clouds::oraclecloud(host_env).await?;
-                found.only(&self.oraclecloud.resource_attributes)
+                let attributes = clouds::oraclecloud(host_env).await?;
+                attributes.only(&self.oraclecloud.resource_attributes)
             }
             ResourceDetector::Scaleway => clouds::scaleway(host_env)
                 .await?
                 .only(&self.scaleway.resource_attributes),
             ResourceDetector::System => {
-                let found = system::system(host_env, &self.system).await?;
-                found.only(&self.system.resource_attributes)
+                let attributes = system::system(host_env, &self.system).await?;
+                attributes.only(&self.system.resource_attributes)
             }
             ResourceDetector::TencentCvm => {
-                let found = clouds::tencent_cvm(host_env).await?;
-                found.only(&self.tencent_cvm.resource_attributes)
+                let attributes = clouds::tencent_cvm(host_env).await?;
+                attributes.only(&self.tencent_cvm.resource_attributes)
             }
             ResourceDetector::Upcloud => clouds::upcloud(host_env)
                 .await?

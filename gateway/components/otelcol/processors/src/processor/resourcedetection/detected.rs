@@ -70,9 +70,9 @@ impl DetectedAttributes {
     }
 
     /// Adds values from a JSON response by JSON pointer. Missing values become empty strings.
-    pub(super) fn pick(mut self, answer: &Json, places: &[(&str, &str)]) -> Self {
-        for (name, place) in places {
-            self.add(name, &*text(answer, place));
+    pub(super) fn pick(mut self, document: &Json, pointers: &[(&str, &str)]) -> Self {
+        for (name, pointer) in pointers {
+            self.add(name, &*text_at(document, pointer));
         }
         self
     }
@@ -109,8 +109,8 @@ impl DetectedAttributes {
 }
 
 /// Returns the string or number at a JSON pointer, or an empty string.
-pub(super) fn text(json: &Json, place: &str) -> String {
-    match json.pointer(place) {
+pub(super) fn text_at(json: &Json, pointer: &str) -> String {
+    match json.pointer(pointer) {
         Some(Json::String(text)) => text.clone(),
         Some(Json::Number(number)) => number.to_string(),
         _ => String::new(),

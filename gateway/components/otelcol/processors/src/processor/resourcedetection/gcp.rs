@@ -23,13 +23,13 @@ const METADATA: &str = "169.254.169.254";
 /// The attributes detected so far, and the errors for missing ones.
 struct GcpAttributes<'a> {
     host_env: &'a HostEnvironment,
-    place: String,
-    found: DetectedAttributes,
+    base_url: String,
+    attributes: DetectedAttributes,
     missing: Vec<String>,
 }
 
 /// Maps the attribute names in Alloy's blocks to OpenTelemetry's.
-pub(super) fn rename(mut found: DetectedAttributes) -> DetectedAttributes {
+pub(super) fn rename_attributes(mut found: DetectedAttributes) -> DetectedAttributes {
     for (name, _) in &mut found.attributes {
         *name = name.replace("instance.group_manager", "instance_group_manager");
     }
@@ -45,20 +45,20 @@ pub(super) async fn gcp(
         .unwrap_or_else(|| METADATA.to_owned());
     let mut machine = GcpAttributes {
         host_env,
-        place: format!("http://{host}/computeMetadata/v1"),
-        found: DetectedAttributes::conventional([("cloud.provider", "gcp")]),
+        base_url: format!("http://{host}/computeMetadata/v1"),
+        attributes: DetectedAttributes::conventional([("cloud.provider", "gcp")]),
         missing: Vec::new(),
     };
     machine.detect().await?;
     match machine.missing.first() {
         Some(why) if fails => Err(DetectionError::Missing(why.clone())),
-        _ => Ok(machine.found),
+        _ => Ok(machine.attributes),
     }
 }
 
 impl GcpAttributes<'_> {
     async fn get(&self, path: &str) -> Result<String, ComponentError> {
-        let url = format!("{}/{path}", self.place);
+        let url = format!("{}/{path}", self.base_url);
         self.host_env
             .get(&url, &[("Metadata-Flavor", "Google")])
             .await
@@ -68,7 +68,7 @@ impl GcpAttributes<'_> {
     async fn fetch(&mut self, attribute: &str, path: &str) {
         match self.get(path).await {
             Ok(text) => self
-                .found
+                .attributes
                 .add(attribute, text.rsplit('/').next().unwrap_or_default()),
             Err(why) => self.missing.push(why.to_string()),
         }
@@ -80,7 +80,7 @@ impl GcpAttributes<'_> {
             .iter()
             .filter_map(|name| self.host_env.variable(name));
         match values.next() {
-            Some(value) => self.found.add(attribute, &*value),
+            Some(value) => self.attributes.add(attribute, &*value),
             None => self
                 .missing
                 .push(format!("{} is not set", variables.join(" or "))),
@@ -94,7 +94,8 @@ impl GcpAttributes<'_> {
     async fn detect(&mut self) -> Result<(), ComponentError> {
         let bare_metal = ["BMS_PROJECT_ID", "BMS_REGION", "BMS_INSTANCE_ID"];
         if bare_metal.iter().all(|variable| self.is_set(variable)) {
-            self.found.add("cloud.platform", "gcp_bare_metal_solution");
+            self.attributes
+                .add("cloud.platform", "gcp_bare_metal_solution");
             for (attribute, variable) in ["cloud.account.id", "cloud.region", "host.name"]
                 .into_iter()
                 .zip(bare_metal)
@@ -103,13 +104,15 @@ impl GcpAttributes<'_> {
             }
             return Ok(());
         }
+
         let project = self.get("project/project-id").await?;
-        self.found.add("cloud.account.id", &*project);
+        self.attributes.add("cloud.account.id", &*project);
         let location = if self.is_set("KUBERNETES_SERVICE_HOST") {
             self.get("instance/attributes/cluster-location").await.ok()
         } else {
             None
         };
+
         if let Some(location) = location {
             self.cluster(&location).await;
         } else if self.is_set("FUNCTION_TARGET") {
@@ -121,28 +124,29 @@ impl GcpAttributes<'_> {
         } else if self.is_set("GAE_SERVICE") {
             self.application().await;
         } else if let Ok(kind) = self.get("instance/machine-type").await {
-            self.found.add("host.type", &*kind);
+            self.attributes.add("host.type", &*kind);
             self.instance().await;
         }
         Ok(())
     }
 
     async fn cluster(&mut self, location: &str) {
-        self.found.add("cloud.platform", "gcp_kubernetes_engine");
+        self.attributes
+            .add("cloud.platform", "gcp_kubernetes_engine");
         match location.matches('-').count() {
-            1 => self.found.add("cloud.region", location),
-            _ => self.found.add("cloud.availability_zone", location),
+            1 => self.attributes.add("cloud.region", location),
+            _ => self.attributes.add("cloud.availability_zone", location),
         }
         self.fetch("k8s.cluster.name", "instance/attributes/cluster-name")
             .await;
         self.fetch("host.id", "instance/id").await;
         // With Workload Identity, pods cannot read the node name.
         let name = self.get("instance/name").await.ok();
-        self.found.add_known("host.name", name);
+        self.attributes.add_known("host.name", name);
     }
 
     async fn function(&mut self, platform: &str) {
-        self.found.add("cloud.platform", platform);
+        self.attributes.add("cloud.platform", platform);
         self.read("faas.name", &["K_SERVICE", "CLOUD_RUN_WORKER_POOL"]);
         self.read("faas.version", &["CLOUD_RUN_REVISION", "K_REVISION"]);
         self.fetch("faas.instance", "instance/id").await;
@@ -150,7 +154,7 @@ impl GcpAttributes<'_> {
     }
 
     async fn job(&mut self) {
-        self.found.add("cloud.platform", "gcp_cloud_run");
+        self.attributes.add("cloud.platform", "gcp_cloud_run");
         self.read("faas.name", &["CLOUD_RUN_JOB"]);
         self.read("gcp.cloud_run.job.execution", &["CLOUD_RUN_EXECUTION"]);
         self.read("gcp.cloud_run.job.task_index", &["CLOUD_RUN_TASK_INDEX"]);
@@ -159,7 +163,7 @@ impl GcpAttributes<'_> {
     }
 
     async fn application(&mut self) {
-        self.found.add("cloud.platform", "gcp_app_engine");
+        self.attributes.add("cloud.platform", "gcp_app_engine");
         self.read("faas.name", &["GAE_SERVICE"]);
         self.read("faas.version", &["GAE_VERSION"]);
         self.read("faas.instance", &["GAE_INSTANCE"]);
@@ -172,7 +176,7 @@ impl GcpAttributes<'_> {
     }
 
     async fn instance(&mut self) {
-        self.found.add("cloud.platform", "gcp_compute_engine");
+        self.attributes.add("cloud.platform", "gcp_compute_engine");
         self.zone().await;
         self.fetch("host.id", "instance/id").await;
         self.fetch("host.name", "instance/name").await;
@@ -184,13 +188,14 @@ impl GcpAttributes<'_> {
             .get("instance/attributes/created-by")
             .await
             .unwrap_or_default();
-        if let ["projects", _, kind, place, "instanceGroupManagers", name] =
+        if let ["projects", _, kind, location, "instanceGroupManagers", name] =
             manager.split('/').collect::<Vec<_>>()[..]
         {
             let level = if kind == "zones" { "zone" } else { "region" };
-            self.found.add("gcp.gce.instance.group_manager.name", name);
-            self.found
-                .add(&format!("gcp.gce.instance.group_manager.{level}"), place);
+            self.attributes
+                .add("gcp.gce.instance.group_manager.name", name);
+            self.attributes
+                .add(&format!("gcp.gce.instance.group_manager.{level}"), location);
         }
     }
 
@@ -199,9 +204,9 @@ impl GcpAttributes<'_> {
         match self.get("instance/zone").await {
             Ok(text) => {
                 let zone = text.rsplit('/').next().unwrap_or_default();
-                self.found.add("cloud.availability_zone", zone);
+                self.attributes.add("cloud.availability_zone", zone);
                 let region = zone.rsplit_once('-').map(|(region, _)| region);
-                self.found.add_known("cloud.region", region);
+                self.attributes.add_known("cloud.region", region);
             }
             Err(why) => self.missing.push(why.to_string()),
         }

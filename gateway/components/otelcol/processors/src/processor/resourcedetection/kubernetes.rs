@@ -73,12 +73,13 @@ impl AuthType {
                 config?
             }
         };
+
         kubernetes::client_from_config(config).map_err(|error| ComponentError::from(*error))
     }
 }
 
 /// Detects the node whose name is in an environment variable.
-pub(super) async fn node(
+pub(super) async fn detect_node(
     host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
@@ -101,7 +102,7 @@ async fn node_of(client: Client, name: &str) -> Result<DetectedAttributes, Detec
 }
 
 /// Detects a cluster created by kubeadm.
-pub(super) async fn kubeadm(
+pub(super) async fn detect_kubeadm(
     host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
@@ -114,22 +115,24 @@ async fn cluster_of(client: Client) -> Result<DetectedAttributes, DetectionError
     let map = maps.get(KUBEADM).await;
     let map =
         map.map_err(|error| format!("failed to get ConfigMap {SYSTEM}/{KUBEADM}: {error}"))?;
-    let made = map
+    let configuration = map
         .data
         .unwrap_or_default()
         .remove("ClusterConfiguration")
         .unwrap_or_default();
-    let made = parse_yaml_texts(&made).map_err(|why| format!("{SYSTEM}/{KUBEADM}: {why}"))?;
-    let name = made
+    let configuration =
+        parse_yaml_texts(&configuration).map_err(|why| format!("{SYSTEM}/{KUBEADM}: {why}"))?;
+    let name = configuration
         .as_object()
-        .and_then(|made| made.get("clusterName").cloned());
-    let space = Api::<Namespace>::all(client).get(SYSTEM).await;
-    let space = space.map_err(|error| format!("failed to get namespace {SYSTEM}: {error}"))?;
+        .and_then(|configuration| configuration.get("clusterName").cloned());
+    let namespace = Api::<Namespace>::all(client).get(SYSTEM).await;
+    let namespace =
+        namespace.map_err(|error| format!("failed to get namespace {SYSTEM}: {error}"))?;
     let mut found = DetectedAttributes::conventional([]);
     if let Some(syntax::Value::String(name)) = name {
         found.add("k8s.cluster.name", &*name);
     }
-    found.add_known("k8s.cluster.uid", space.metadata.uid);
+    found.add_known("k8s.cluster.uid", namespace.metadata.uid);
     Ok(found)
 }
 
@@ -173,11 +176,11 @@ mod tests {
     use super::*;
 
     /// A client for a mock API server with fixed responses by path.
-    fn client(answers: &'static [(&'static str, &'static str)]) -> Client {
+    fn mock_client(responses: &'static [(&'static str, &'static str)]) -> Client {
         let service = tower::service_fn(move |request: Request<Body>| async move {
             let path = request.uri().path().to_owned();
-            let answer = answers.iter().find(|(known, _)| *known == path);
-            let (status, body) = match answer {
+            let entry = responses.iter().find(|(known, _)| *known == path);
+            let (status, body) = match entry {
                 Some((_, body)) => (StatusCode::OK, *body),
                 None => (StatusCode::NOT_FOUND, "{}"),
             };
@@ -197,7 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn detects_node_and_kubeadm_cluster() {
-        let node = client(&[(
+        let node = mock_client(&[(
             "/api/v1/nodes/n1",
             r#"{"metadata": {"name": "n1", "uid": "u1"}}"#,
         )]);
@@ -211,7 +214,8 @@ mod tests {
             node_of(node, "n2").await,
             Err(DetectionError::Missing(_))
         ));
-        let cluster = client(&[
+
+        let cluster = mock_client(&[
             (
                 "/api/v1/namespaces/kube-system/configmaps/kubeadm-config",
                 r#"{"metadata": {}, "data": {"ClusterConfiguration": "a: 1\nclusterName: prod\n"}}"#,
@@ -234,18 +238,18 @@ mod tests {
         const ISSUER: &str = "/.well-known/openid-configuration";
         for (client, expected) in [
             (
-                client(&[(
+                mock_client(&[(
                     ISSUER,
                     r#"{"issuer": "https://oidc.eks.x.amazonaws.com/id/1"}"#,
                 )]),
                 true,
             ),
-            (client(&[("/version", VERSION_EKS)]), true),
-            (client(&[("/version", VERSION)]), false),
+            (mock_client(&[("/version", VERSION_EKS)]), true),
+            (mock_client(&[("/version", VERSION)]), false),
         ] {
             assert_eq!(is_eks_behind(client).await.unwrap(), expected);
         }
-        assert!(is_eks_behind(client(&[])).await.is_err());
+        assert!(is_eks_behind(mock_client(&[])).await.is_err());
     }
 
     const VERSION_EKS: &str = r#"{"major": "1", "minor": "33", "gitVersion": "v1.33.1-eks-1de2ab1",

@@ -29,42 +29,40 @@ pub(super) fn env(host_env: &HostEnvironment) -> Detected {
     let pairs = pairs
         .or_else(|| host_env.variable("OTEL_RESOURCE"))
         .unwrap_or_default();
-    let mut found = DetectedAttributes::default();
+    let mut attributes = DetectedAttributes::default();
     let pairs = pairs.trim().trim_end_matches(',');
     for pair in pairs.split(',').filter(|_| !pairs.is_empty()) {
-        let wrong = || {
+        let invalid = || {
             DetectionError::Failed(format!(
                 "OTEL_RESOURCE_ATTRIBUTES contains {pair:?}, expected key=value"
             ))
         };
-        let (key, value) = pair.split_once('=').ok_or_else(wrong)?;
+        let (key, value) = pair.split_once('=').ok_or_else(invalid)?;
         let key = key.trim();
         // A plus sign is a space, as in a URL query.
         let value = value.trim().replace('+', " ");
         let value = percent_decode_str(&value)
             .decode_utf8()
-            .map_err(|_| wrong())?;
+            .map_err(|_| invalid())?;
         if key.is_empty() || !pair.is_ascii() {
-            return Err(wrong());
+            return Err(invalid());
         }
-        found.add(key, &*value);
+        attributes.add(key, &*value);
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 pub(super) fn heroku(host_env: &HostEnvironment) -> Detected {
-    let (dyno, app) = (
-        host_env.variable("HEROKU_DYNO_ID"),
-        host_env.variable("HEROKU_APP_ID"),
-    );
+    let dyno = host_env.variable("HEROKU_DYNO_ID");
+    let app = host_env.variable("HEROKU_APP_ID");
     if dyno.is_none() && app.is_none() {
         let why = "neither HEROKU_DYNO_ID nor HEROKU_APP_ID is set";
         return Err(DetectionError::Missing(why.to_owned()));
     }
-    let mut found = DetectedAttributes::conventional([]);
-    found.add_known("cloud.provider", app.as_ref().map(|_| "heroku"));
-    found.add_known("heroku.app.id", app);
-    found.add_known("service.instance.id", dyno);
+    let mut attributes = DetectedAttributes::conventional([]);
+    attributes.add_known("cloud.provider", app.as_ref().map(|_| "heroku"));
+    attributes.add_known("heroku.app.id", app);
+    attributes.add_known("service.instance.id", dyno);
     for (attribute, variable) in [
         ("service.name", "HEROKU_APP_NAME"),
         (
@@ -74,37 +72,37 @@ pub(super) fn heroku(host_env: &HostEnvironment) -> Detected {
         ("service.version", "HEROKU_RELEASE_VERSION"),
         ("heroku.release.commit", "HEROKU_SLUG_COMMIT"),
     ] {
-        found.add_known(attribute, host_env.variable(variable));
+        attributes.add_known(attribute, host_env.variable(variable));
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 pub(super) fn dynatrace(host_env: &HostEnvironment) -> Detected {
     let file = host_env.file("/var/lib/dynatrace/enrichment/dt_host_metadata.properties");
-    let mut found = DetectedAttributes::default();
+    let mut attributes = DetectedAttributes::default();
     for line in file.unwrap_or_default().lines() {
         if let Some((key, value)) = line.split_once('=')
             && DYNATRACE.contains(&key)
             && !value.is_empty()
         {
-            found.add(key, value.trim());
+            attributes.add(key, value.trim());
         }
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 /// Queries the Docker daemon at `DOCKER_HOST` or the default socket.
 pub(super) async fn docker() -> Detected {
     engine::net::tls::install_provider();
     let engine = DockerClient::from_environment().map_err(|error| error.to_string())?;
-    let about = engine
+    let info = engine
         .system_info()
         .await
         .map_err(|error| error.to_string())?;
-    let mut found = DetectedAttributes::conventional([]);
-    found.add_known("host.name", about.name);
-    found.add_known("os.type", about.os_type);
-    Ok(found)
+    let mut attributes = DetectedAttributes::conventional([]);
+    attributes.add_known("host.name", info.name);
+    attributes.add_known("os.type", info.os_type);
+    Ok(attributes)
 }
 
 /// Configures the Consul detector.
@@ -140,27 +138,30 @@ pub(super) async fn consul(host_env: &HostEnvironment, block: &ConsulBlock) -> D
     } else {
         format!("http://{address}")
     };
+
     let token = block.token.as_ref().and_then(|token| given(token.expose()));
     let token = token.or_else(|| host_env.variable("CONSUL_HTTP_TOKEN"));
     let headers: Vec<_> = token
         .iter()
         .map(|token| ("X-Consul-Token", token.as_str()))
         .collect();
+
     let queries = [("dc", &block.datacenter), ("ns", &block.namespace)];
     let queries = queries.into_iter().filter(|(_, value)| !value.is_empty());
     let queries: Vec<String> = queries
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let url = format!("{address}/v1/agent/self?{}", queries.join("&"));
-    let about = host_env.json(&url, &headers).await?;
-    let places = [
+
+    let info = host_env.json(&url, &headers).await?;
+    let pointers = [
         ("host.name", "/Config/NodeName"),
         ("cloud.region", "/Config/Datacenter"),
         ("host.id", "/Config/NodeID"),
     ];
-    let mut found = DetectedAttributes::conventional([]).pick(&about, &places);
+    let mut attributes = DetectedAttributes::conventional([]).pick(&info, &pointers);
     for key in &block.meta {
-        found.add_known(key, about["Meta"].get(key).and_then(Json::as_str));
+        attributes.add_known(key, info["Meta"].get(key).and_then(Json::as_str));
     }
-    Ok(found)
+    Ok(attributes)
 }

@@ -59,21 +59,23 @@ pub(super) async fn system(
     let name = name.map_err(|why| {
         DetectionError::Failed(format!("failed to determine the host name: {why}"))
     })?;
-    let mut found = DetectedAttributes::conventional([
+
+    let mut attributes = DetectedAttributes::conventional([
         ("host.name", &*name),
         ("os.type", std::env::consts::OS),
     ]);
-    found.add("host.arch", architecture());
+    attributes.add("host.arch", cpu_architecture());
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
     let id = id.iter().find_map(|path| host_env.file(path).ok());
-    found.add_known("host.id", id.as_deref().map(str::trim));
+    attributes.add_known("host.id", id.as_deref().map(str::trim));
+
     let release = OsRelease::read(host_env);
-    found.add_known("os.name", release.value("ID"));
-    found.add_known("os.version", release.version(host_env));
+    attributes.add_known("os.name", release.value("ID"));
+    attributes.add_known("os.version", release.version(host_env));
     let kernel = rustix::system::uname();
     let build = release.value("BUILD_ID");
     let build = build.unwrap_or_else(|| kernel.release().to_string_lossy().into_owned());
-    found.add("os.build.id", &*build);
+    attributes.add("os.build.id", &*build);
     let parts = [
         kernel.sysname(),
         kernel.nodename(),
@@ -84,22 +86,23 @@ pub(super) async fn system(
     let kernel = parts
         .map(|part| part.to_string_lossy().into_owned())
         .join(" ");
-    found.add(
+    attributes.add(
         "os.description",
         &*match release.description() {
             Some(description) => format!("{description} ({kernel})"),
             None => kernel,
         },
     );
+
     // Read interfaces only if needed, because a host with many containers has many.
     if block.resource_attributes.has("host.ip")
         || block.resource_attributes.has("host.mac")
         || block.resource_attributes.has("host.interface")
     {
-        add_interfaces(&mut found, host_env);
+        add_interfaces(&mut attributes, host_env);
     }
-    add_processor(&mut found, host_env);
-    Ok(found)
+    add_processor(&mut attributes, host_env);
+    Ok(attributes)
 }
 
 async fn name_by(source: NameSource, host_env: &HostEnvironment) -> Result<String, String> {
@@ -107,14 +110,14 @@ async fn name_by(source: NameSource, host_env: &HostEnvironment) -> Result<Strin
     let own = own.ok_or_else(|| "the kernel has no host name".to_owned())?;
     match source {
         NameSource::Os => Ok(own),
-        NameSource::Cname => canonical(&own).await,
+        NameSource::Cname => canonical_name(&own).await,
         NameSource::Lookup => by_address(&own).await,
         NameSource::Dns => {
             let hosts = host_env.file("/etc/hosts").unwrap_or_default();
             if let Some(name) = in_hosts(&hosts, &own) {
                 return Ok(name.to_owned());
             }
-            match canonical(&own).await {
+            match canonical_name(&own).await {
                 Ok(name) => Ok(name),
                 Err(_) => by_address(&own).await,
             }
@@ -132,11 +135,11 @@ fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
 }
 
 /// Resolves the canonical DNS name.
-async fn canonical(name: &str) -> Result<String, String> {
+async fn canonical_name(name: &str) -> Result<String, String> {
     let resolver = resolver().map_err(|error| error.to_string())?;
-    let answer = resolver.lookup(name, RecordType::A).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    let mut records = answer.answers().iter();
+    let lookup = resolver.lookup(name, RecordType::A).await;
+    let lookup = lookup.map_err(|error| error.to_string())?;
+    let mut records = lookup.answers().iter();
     let record = records.find(|record| matches!(record.data, RData::A(_)));
     let record = record.ok_or_else(|| format!("{name} has no address in DNS"))?;
     Ok(record.name.to_string().trim_end_matches('.').to_owned())
@@ -155,7 +158,7 @@ async fn by_address(name: &str) -> Result<String, String> {
 }
 
 /// OpenTelemetry's name of the CPU architecture.
-fn architecture() -> &'static str {
+fn cpu_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -167,16 +170,17 @@ fn architecture() -> &'static str {
 
 /// Adds the network interfaces. IP and MAC addresses come from the interfaces that are up,
 /// excluding loopback.
-fn add_interfaces(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
+fn add_interfaces(attributes: &mut DetectedAttributes, host_env: &HostEnvironment) {
     /// Interface flags in `/sys`.
     const UP: u32 = 1;
     const LOOPBACK: u32 = 8;
-    let folder = host_env.root.join("sys/class/net");
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let directory = host_env.root.join("sys/class/net");
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
+
     let read = |name: &str, file: &str| {
         let text = host_env.file(&format!("/sys/class/net/{name}/{file}"));
         text.unwrap_or_default().trim().to_owned()
@@ -187,6 +191,7 @@ fn add_interfaces(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
         flags & (UP | LOOPBACK) == UP
     };
     let used: Vec<&String> = names.iter().filter(is_used).collect();
+
     let macs = used
         .iter()
         .map(|name| read(name, "address").to_uppercase().replace(':', "-"));
@@ -199,22 +204,23 @@ fn add_interfaces(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
         .map(if_addrs::Interface::ip)
         .filter(|ip| !ip.is_loopback());
     let addresses: Vec<String> = addresses.map(|ip: IpAddr| ip.to_string()).collect();
+
     for (attribute, list) in [
         ("host.interface", names),
         ("host.mac", macs),
         ("host.ip", addresses),
     ] {
-        found.add(attribute, Encoded::texts(list.iter().map(String::as_str)));
+        attributes.add(attribute, Encoded::texts(list.iter().map(String::as_str)));
     }
 }
 
 /// Adds the first CPU's details from `/proc/cpuinfo`.
-fn add_processor(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
+fn add_processor(attributes: &mut DetectedAttributes, host_env: &HostEnvironment) {
     let file = host_env.file("/proc/cpuinfo").unwrap_or_default();
     let lines = file.lines().take_while(|line| !line.is_empty());
     let pairs: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
     let value = |name: &str| {
-        let pair = pairs.iter().find(|(found, _)| found.trim() == name);
+        let pair = pairs.iter().find(|(key, _)| key.trim() == name);
         pair.map(|(_, value)| value.trim())
     };
     for (attribute, name) in [
@@ -224,10 +230,10 @@ fn add_processor(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
         ("host.cpu.model.name", "model name"),
         ("host.cpu.stepping", "stepping"),
     ] {
-        found.add_known(attribute, value(name));
+        attributes.add_known(attribute, value(name));
     }
     let cache = value("cache size").and_then(|size| size.split(' ').next());
     if let Some(kilobytes) = cache.and_then(|size| i64::from_str(size).ok()) {
-        found.add("host.cpu.cache.l2.size", kilobytes);
+        attributes.add("host.cpu.cache.l2.size", kilobytes);
     }
 }

@@ -32,41 +32,43 @@ struct FakeHost {
     variables: &'static [(&'static str, &'static str)],
     files: &'static [(&'static str, &'static str)],
     /// Metadata responses by path and query.
-    answers: &'static [(&'static str, &'static str)],
+    responses: &'static [(&'static str, &'static str)],
     /// A header that GET requests must have.
     header: Option<(&'static str, &'static str)>,
 }
 
 /// Runs detection on a fake host. Returns the attributes and errors.
-async fn detect(arguments: &str, scene: FakeHost) -> (Vec<(String, String)>, Vec<String>) {
+async fn run_detectors(arguments: &str, host: FakeHost) -> (Vec<(String, String)>, Vec<String>) {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mock_address = listener.local_addr().unwrap().to_string();
-    let (answers, header) = (scene.answers, scene.header);
-    let answer = move |method: Method, uri: Uri, headers: HeaderMap| async move {
+    let responses = host.responses;
+    let header = host.header;
+    let handler = move |method: Method, uri: Uri, headers: HeaderMap| async move {
         let wanted = header.filter(|_| method == Method::GET);
         if wanted.is_some_and(|(name, value)| headers.get(name).is_none_or(|found| found != value))
         {
             return StatusCode::UNAUTHORIZED.into_response();
         }
         let path = uri.path_and_query().unwrap().as_str();
-        match answers.iter().find(|(known, _)| *known == path) {
+        match responses.iter().find(|(known, _)| *known == path) {
             Some((_, text)) => text.into_response(),
             None => StatusCode::NOT_FOUND.into_response(),
         }
     };
     let server = tokio::spawn(async move {
-        axum::serve(listener, Router::new().fallback(answer))
+        axum::serve(listener, Router::new().fallback(handler))
             .await
             .unwrap();
     });
+
     let root = tempfile::tempdir().unwrap();
-    for (path, text) in scene.files {
+    for (path, text) in host.files {
         let path = root.path().join(path.trim_start_matches('/'));
         fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).unwrap();
         fs::write(path, text).unwrap();
     }
-    let variables = scene
+    let variables = host
         .variables
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()));
@@ -76,6 +78,7 @@ async fn detect(arguments: &str, scene: FakeHost) -> (Vec<(String, String)>, Vec
         mock_address: Some(mock_address),
         ..HostEnvironment::new(Duration::from_secs(5)).unwrap()
     };
+
     let (found, failures) = arguments.detect(&host_env).await;
     server.abort();
     let texts = found.attributes.iter();
@@ -86,8 +89,8 @@ async fn detect(arguments: &str, scene: FakeHost) -> (Vec<(String, String)>, Vec
 }
 
 /// Runs one detector with its default attributes.
-async fn found(detector: &str, scene: FakeHost) -> String {
-    let (found, failures) = detect(&format!("detectors = [\"{detector}\"]"), scene).await;
+async fn detect_defaults(detector: &str, host: FakeHost) -> String {
+    let (found, failures) = run_detectors(&format!("detectors = [\"{detector}\"]"), host).await;
     assert_eq!(failures, [""; 0], "{detector}");
     let pairs = found.iter().map(|(name, value)| format!("{name}={value}"));
     pairs.collect::<Vec<_>>().join(" ")
@@ -96,7 +99,7 @@ async fn found(detector: &str, scene: FakeHost) -> String {
 #[tokio::test]
 async fn ec2_detects_instance_and_tags() {
     let ec2 = FakeHost {
-        answers: &[
+        responses: &[
             ("/latest/api/token", "t0ken"),
             ("/latest/meta-data/instance-id", "i-1"),
             ("/latest/meta-data/hostname", "ip-10-0-0-1"),
@@ -112,9 +115,10 @@ async fn ec2_detects_instance_and_tags() {
         header: Some(("x-aws-ec2-metadata-token", "t0ken")),
         ..FakeHost::default()
     };
+
     let arguments = "detectors = [\"ec2\"]\nec2 {\ntags = [\"^te\"]\ntags_from_imds = true\n\
                      resource_attributes {\nhost.image.id {\nenabled = false\n}\n}\n}";
-    let (found, failures) = detect(arguments, ec2).await;
+    let (found, failures) = run_detectors(arguments, ec2).await;
     assert_eq!(failures, [""; 0]);
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(
@@ -135,20 +139,21 @@ async fn ec2_detects_instance_and_tags() {
 
 #[tokio::test]
 async fn detectors_match_the_collector() {
-    let answers = |answers| FakeHost {
-        answers,
+    let with_responses = |responses| FakeHost {
+        responses,
         ..FakeHost::default()
     };
     let variables = |variables| FakeHost {
         variables,
         ..FakeHost::default()
     };
+
     let table = [
         (
             "ecs",
             FakeHost {
                 variables: &[("ECS_CONTAINER_METADATA_URI_V4", "http://169.254.170.2/v4/1")],
-                answers: &[
+                responses: &[
                     ("/v4/1", r#"{"DockerId": "self"}"#),
                     (
                         "/v4/1/task",
@@ -231,7 +236,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "consul",
-            answers(&[(
+            with_responses(&[(
                 "/v1/agent/self?",
                 r#"{"Config": {"NodeName": "n", "Datacenter": "dc1", "NodeID": "id"}, "Meta": {}}"#,
             )]),
@@ -241,7 +246,7 @@ async fn detectors_match_the_collector() {
             "azure",
             FakeHost {
                 header: Some(("metadata", "true")),
-                ..answers(&[(
+                ..with_responses(&[(
                     "/metadata/instance/compute?api-version=2020-09-01&format=json",
                     r#"{"location": "westeurope", "name": "vm1", "vmId": "id", "vmSize": "D2",
                         "subscriptionId": "sub", "resourceGroupName": "group", "zone": "1",
@@ -256,7 +261,7 @@ async fn detectors_match_the_collector() {
             "gcp",
             FakeHost {
                 header: Some(("metadata-flavor", "Google")),
-                ..answers(&[
+                ..with_responses(&[
                     ("/computeMetadata/v1/project/project-id", "p"),
                     (
                         "/computeMetadata/v1/instance/machine-type",
@@ -281,7 +286,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "digitalocean",
-            answers(&[(
+            with_responses(&[(
                 "/metadata/v1.json",
                 r#"{"droplet_id": 5, "hostname": "h", "region": "nyc3"}"#,
             )]),
@@ -289,7 +294,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "upcloud",
-            answers(&[(
+            with_responses(&[(
                 "/metadata/v1.json",
                 r#"{"cloud_name": "upcloud", "instance_id": "i", "hostname": "h", "region": "fi"}"#,
             )]),
@@ -297,7 +302,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "vultr",
-            answers(&[(
+            with_responses(&[(
                 "/v1.json",
                 r#"{"hostname": "h", "instanceid": "1", "region": {"regioncode": "EWR"}}"#,
             )]),
@@ -305,7 +310,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "hetzner",
-            answers(&[
+            with_responses(&[
                 ("/hetzner/v1/metadata/hostname", "h"),
                 ("/hetzner/v1/metadata/instance-id", "9"),
                 ("/hetzner/v1/metadata/region", "eu-central"),
@@ -316,7 +321,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "nova",
-            answers(&[
+            with_responses(&[
                 (
                     "/openstack/latest/meta_data.json",
                     r#"{"uuid": "u", "hostname": "h", "availability_zone": "nova"}"#,
@@ -328,7 +333,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "scaleway",
-            answers(&[(
+            with_responses(&[(
                 "/conf?format=json",
                 r#"{"id": "i", "name": "n", "organization": "o", "commercial_type": "DEV1-S",
                     "image": {"id": "ii", "name": "in"}, "location": {"zone_id": "fr-par-1"}}"#,
@@ -340,7 +345,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "akamai",
-            answers(&[
+            with_responses(&[
                 ("/v1/token", r#"["tok"]"#),
                 (
                     "/v1/instance",
@@ -350,14 +355,19 @@ async fn detectors_match_the_collector() {
             "cloud.provider=akamai_cloud cloud.region=us-iad host.id=3 host.name=n",
         ),
     ];
-    for (detector, scene, expected) in table {
-        assert_eq!(found(detector, scene).await, expected, "{detector}");
+
+    for (detector, host, expected) in table {
+        assert_eq!(
+            detect_defaults(detector, host).await,
+            expected,
+            "{detector}"
+        );
     }
 }
 
 #[tokio::test]
 async fn system_detector_reads_host_files() {
-    let scene = FakeHost {
+    let host = FakeHost {
         files: &[
             (
                 "/etc/hosts",
@@ -376,6 +386,7 @@ async fn system_detector_reads_host_files() {
         ],
         ..FakeHost::default()
     };
+
     let more = [
         "host.id",
         "os.name",
@@ -388,7 +399,7 @@ async fn system_detector_reads_host_files() {
         .join("\n");
     let arguments =
         format!("detectors = [\"system\"]\nsystem {{\nresource_attributes {{\n{more}\n}}\n}}");
-    let (found, failures) = detect(&arguments, scene).await;
+    let (found, failures) = run_detectors(&arguments, host).await;
     assert_eq!(failures, [""; 0]);
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(
@@ -408,14 +419,14 @@ async fn system_detector_reads_host_files() {
 #[tokio::test]
 async fn missing_metadata_is_an_error_only_if_configured() {
     let detectors = "detectors = [\"ec2\", \"env\", \"heroku\"]\ntimeout = \"1500ms\"";
-    let scene = || FakeHost {
+    let host = || FakeHost {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "a=1")],
         ..FakeHost::default()
     };
-    let (found, failures) = detect(detectors, scene()).await;
+    let (found, failures) = run_detectors(detectors, host()).await;
     assert_eq!((found.len(), failures.len()), (1, 0));
     let strict = format!("{detectors}\nfail_on_missing_metadata = true");
-    let (found, failures) = detect(&strict, scene()).await;
+    let (found, failures) = run_detectors(&strict, host()).await;
     assert_eq!(found.len(), 1, "the other detectors' attributes are kept");
     assert!(
         failures.len() == 2 && failures[0].starts_with("ec2: "),
@@ -425,13 +436,13 @@ async fn missing_metadata_is_an_error_only_if_configured() {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "a")],
         ..FakeHost::default()
     };
-    let (_, failures) = detect("timeout = \"100ms\"", broken).await;
+    let (_, failures) = run_detectors("timeout = \"100ms\"", broken).await;
     assert!(failures[0].starts_with("env: "), "{failures:?}");
 }
 
 #[tokio::test]
 async fn first_detector_wins() {
-    let scene = || FakeHost {
+    let host = || FakeHost {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "host.name=mine")],
         files: &[("/etc/hosts", "10.0.0.1 web-1.example.com web-1")],
         ..FakeHost::default()
@@ -440,14 +451,14 @@ async fn first_detector_wins() {
         ("\"env\", \"system\"", "mine"),
         ("\"system\", \"env\"", "web-1.example.com"),
     ] {
-        let (found, _) = detect(&format!("detectors = [{order}]"), scene()).await;
+        let (found, _) = run_detectors(&format!("detectors = [{order}]"), host()).await;
         assert_eq!(found[0], ("host.name".to_owned(), name.to_owned()));
     }
 }
 
 #[test]
 fn errors_and_warnings_name_the_argument() {
-    for (arguments, said) in [
+    for (arguments, expected) in [
         ("detectors = []", "detectors must not be empty"),
         ("detectors = [\"ec3\"]", "ec2"),
         (
@@ -459,10 +470,11 @@ fn errors_and_warnings_name_the_argument() {
             "host.name",
         ),
     ] {
-        let wrong = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
-        assert!(wrong.contains(said), "{wrong}");
+        let error = decode::<Arguments>(&format!("{arguments}\noutput {{ }}")).unwrap_err();
+        assert!(error.contains(expected), "{error}");
     }
-    for (arguments, said) in [
+
+    for (arguments, expected) in [
         (
             "detectors = [\"openshift\"]",
             "openshift, which detects nothing",
@@ -474,7 +486,7 @@ fn errors_and_warnings_name_the_argument() {
         ),
     ] {
         let found = support::testing::warnings::<Arguments>(&format!("{arguments}\noutput {{ }}"));
-        assert!(found.len() == 1 && found[0].contains(said), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains(expected), "{found:?}");
     }
 }
 
@@ -495,12 +507,14 @@ fn detected_attributes_are_added_to_resources() {
         schema_url: schema_url.to_owned(),
         ..ResourceSpans::default()
     };
+
     let before = ExportTraceServiceRequest {
         resource_spans: vec![
             resource(vec![pair("host.name", "old"), pair("a", "b")], "their own"),
             ResourceSpans::default(),
         ],
     };
+
     let found = DetectedAttributes::conventional([("host.name", "new"), ("os.type", "linux")]);
     for (replaces, name) in [(true, "new"), (false, "old")] {
         let body = before.encode_to_vec();

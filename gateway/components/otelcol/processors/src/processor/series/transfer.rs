@@ -61,7 +61,7 @@ pub(in crate::processor) async fn export<S: MovableState + Send + 'static>(
     let tenants: Vec<_> = states.0.lock().keys().cloned().collect();
     let on_release = &on_release;
     let export_tenant = |tenant: Tenant| async move {
-        let state = states.of(&tenant);
+        let state = states.for_tenant(&tenant);
         let moved = group_by_new_owner(state.clone(), export.clone()).await;
         if !moved.is_empty() {
             on_release(&tenant);

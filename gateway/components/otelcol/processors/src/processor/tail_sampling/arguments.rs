@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use engine::graph::ComponentError;
 use engine::relabel::search;
-use otelcol_shared::statements::{ErrorMode, explain, pattern, sentence};
+use otelcol_shared::statements::{ErrorMode, join_errors, locate_errors, pattern};
 use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
 use support::{ArgumentError, rate_limited_log::RateLimitedLog};
@@ -454,7 +454,7 @@ impl OttlCondition {
         }
         let lists: [(_, &[String]); 2] = [("span", &self.span), ("spanevent", &self.spanevent)];
         let filter = self.filter().map(drop);
-        filter.map_err(|wrong| explain(&wrong, &lists))
+        filter.map_err(|wrong| locate_errors(&wrong, &lists))
     }
 
     fn filter(&self) -> Result<ConditionFilter, Vec<ottl::StatementError>> {
@@ -475,7 +475,7 @@ impl OttlCondition {
     fn condition(&self, policy: &str) -> Result<SpanCondition, ComponentError> {
         let conditions = OttlConditions {
             policy: policy.to_owned(),
-            filter: self.filter().map_err(|wrong| sentence(&wrong))?,
+            filter: self.filter().map_err(|wrong| join_errors(&wrong))?,
             failures: RateLimitedLog::default(),
         };
         Ok(SpanCondition::Ottl(Arc::new(conditions)))

@@ -4,13 +4,13 @@ use support::testing::decode;
 
 use super::*;
 
-fn arguments(text: &str) -> Result<Arguments, String> {
+fn decode_arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
 /// Returns the transformed request, or `None` if nothing changes.
-fn transformed(text: &str, signal: Signal, request: &Value) -> Result<Option<Value>, String> {
-    let program = TransformProgram::new(&arguments(text)?, "example").unwrap();
+fn transform_request(text: &str, signal: Signal, request: &Value) -> Result<Option<Value>, String> {
+    let program = TransformProgram::new(&decode_arguments(text)?, "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
     let changed = program.apply(
         signal,
@@ -26,11 +26,11 @@ fn transformed(text: &str, signal: Signal, request: &Value) -> Result<Option<Val
     Ok(changed.map(read))
 }
 
-fn span(name: &str, attributes: Value) -> Value {
+fn span_json(name: &str, attributes: Value) -> Value {
     json!({"name": name, "attributes": attributes})
 }
 
-fn traces(spans: &[Value]) -> Value {
+fn traces_json(spans: &[Value]) -> Value {
     let service = json!([{"key": "service.name", "value": {"stringValue": "shop"}}]);
     json!({"resourceSpans": [{
         "resource": {"attributes": service},
@@ -38,7 +38,7 @@ fn traces(spans: &[Value]) -> Value {
     }]})
 }
 
-fn text(key: &str, value: &str) -> Value {
+fn text_attribute(key: &str, value: &str) -> Value {
     json!({"key": key, "value": {"stringValue": value}})
 }
 
@@ -58,13 +58,16 @@ fn blocks_run_in_order_with_plain_statements_last() {
             statements = [`set(name, Concat([name, "c"], ""))`]
         }
     "#;
-    let request = traces(&[span("a", json!([])), span("y", json!([]))]);
-    let changed = transformed(blocks, Signal::Traces, &request).unwrap();
+    let request = traces_json(&[span_json("a", json!([])), span_json("y", json!([]))]);
+    let changed = transform_request(blocks, Signal::Traces, &request).unwrap();
     let changed = changed.unwrap();
     let spans = &changed["resourceSpans"][0]["scopeSpans"][0]["spans"];
     for (index, name) in ["bc", "y"].into_iter().enumerate() {
         assert_eq!(spans[index]["name"], name);
-        assert_eq!(spans[index]["attributes"], json!([text("last", name)]));
+        assert_eq!(
+            spans[index]["attributes"],
+            json!([text_attribute("last", name)])
+        );
     }
 }
 
@@ -74,11 +77,11 @@ fn unchanged_request_is_not_reencoded() {
         context = "span"
         statements = [`delete_key(attributes, "none")`, `set(name, "z") where name == "nobody"`]
     }"#;
-    let request = traces(&[span("a", json!([text("k", "v")]))]);
-    assert_eq!(transformed(block, Signal::Traces, &request), Ok(None));
+    let request = traces_json(&[span_json("a", json!([text_attribute("k", "v")]))]);
+    assert_eq!(transform_request(block, Signal::Traces, &request), Ok(None));
     // Statements for one signal do not affect the others.
     let logs = json!({"resourceLogs": []});
-    assert_eq!(transformed(block, Signal::Logs, &logs), Ok(None));
+    assert_eq!(transform_request(block, Signal::Logs, &logs), Ok(None));
 }
 
 #[test]
@@ -89,20 +92,20 @@ fn only_propagate_refuses_the_request() {
              `set(attributes[\"n\"], ParseJSON(name))`, `set(name, \"b\")`]\n}}"
         )
     };
-    let request = traces(&[span("a", json!([]))]);
+    let request = traces_json(&[span_json("a", json!([]))]);
     for mode in ["ignore", "silent", "IGNORE"] {
-        let changed = transformed(&block(mode), Signal::Traces, &request);
+        let changed = transform_request(&block(mode), Signal::Traces, &request);
         let changed = changed.unwrap().unwrap();
         let name = changed.pointer("/resourceSpans/0/scopeSpans/0/spans/0/name");
         assert_eq!(name, Some(&json!("b")), "{mode}");
     }
-    let failure = transformed(&block("propagate"), Signal::Traces, &request).unwrap_err();
+    let failure = transform_request(&block("propagate"), Signal::Traces, &request).unwrap_err();
     assert!(failure.contains("ParseJSON"), "{failure}");
 }
 
 #[test]
 fn errors_point_to_their_position() {
-    for (text, place, words) in [
+    for (text, position, words) in [
         (
             "trace_statements {\n context = \"span\"\n statements = [`set(name, \"a\")`, `sett(name, \"a\")`]\n}",
             "4:35",
@@ -129,8 +132,8 @@ fn errors_point_to_their_position() {
             "log.body",
         ),
     ] {
-        let error = arguments(text).unwrap_err();
-        assert!(error.contains(place), "{place}: {error}");
+        let error = decode_arguments(text).unwrap_err();
+        assert!(error.contains(position), "{position}: {error}");
         assert!(error.contains(words), "{words}: {error}");
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct FaroPayload<'a> {
     /// OTLP in JSON.
     #[serde(borrow, default)]
     pub(super) traces: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "told")]
+    #[serde(default, deserialize_with = "without_nulls")]
     pub(super) meta: FaroMeta,
 }
 
@@ -30,7 +30,9 @@ fn items<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawValue>
 }
 
 /// Deserializes a value, treating `null` as absent.
-pub(super) fn told<'de, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub(super) fn without_nulls<'de, T: DeserializeOwned, D: Deserializer<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
     let mut value = Json::deserialize(from)?;
     forget_nulls(&mut value);
     serde_json::from_value(value).map_err(D::Error::custom)
@@ -56,7 +58,7 @@ struct LenientString(String);
 
 impl<'de> Deserialize<'de> for LenientString {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Json::deserialize(from).map(|value| Self(shown(&value)))
+        Json::deserialize(from).map(|value| Self(format_value(&value)))
     }
 }
 
@@ -228,15 +230,15 @@ pub(super) struct FaroEvent {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OrderedPairs {
     pairs: Vec<(String, Json)>,
-    places: HashMap<String, usize>,
+    indices: HashMap<String, usize>,
 }
 
 impl OrderedPairs {
     fn set(&mut self, name: String, value: Json) {
-        match self.places.get(&name) {
-            Some(place) => self.pairs[*place].1 = value,
+        match self.indices.get(&name) {
+            Some(index) => self.pairs[*index].1 = value,
             None => {
-                self.places.insert(name.clone(), self.pairs.len());
+                self.indices.insert(name.clone(), self.pairs.len());
                 self.pairs.push((name, value));
             }
         }
@@ -267,14 +269,14 @@ impl OrderedPairs {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<String> {
-        Some(shown(&self.pairs[*self.places.get(name)?].1))
+        Some(format_value(&self.pairs[*self.indices.get(name)?].1))
     }
 
     /// Returns each name with its value as a string.
     pub(super) fn string_pairs(&self) -> impl Iterator<Item = (&str, String)> {
         self.pairs
             .iter()
-            .map(|(name, value)| (name.as_str(), shown(value)))
+            .map(|(name, value)| (name.as_str(), format_value(value)))
     }
 
     /// Encodes the pairs as a JSON object with sorted keys.
@@ -288,7 +290,7 @@ impl OrderedPairs {
     }
 }
 
-fn shown(value: &Json) -> String {
+fn format_value(value: &Json) -> String {
     match value {
         Json::String(text) => text.clone(),
         other => other.to_string(),
@@ -300,7 +302,7 @@ fn shown(value: &Json) -> String {
     clippy::cast_possible_truncation,
     reason = "it has no fraction, and is small enough"
 )]
-fn number(number: f64) -> Json {
+fn to_json_number(number: f64) -> Json {
     if number.fract() == 0.0 && number.abs() < 1e15 {
         (number as i64).into()
     } else {
@@ -310,7 +312,7 @@ fn number(number: f64) -> Json {
 
 /// Formats a timestamp as Go does: `2021-09-30 10:46:17.68 +0000 UTC`. Invalid input is returned
 /// unchanged.
-fn time(text: &str) -> String {
+fn format_time(text: &str) -> String {
     if text.is_empty() {
         return "0001-01-01 00:00:00 +0000 UTC".to_owned();
     }
@@ -334,6 +336,7 @@ impl FaroMeta {
             browser,
             view,
         } = self;
+
         let mut pairs = OrderedPairs::default();
         pairs.text("sdk_name", &sdk.name);
         pairs.text("sdk_version", &sdk.version);
@@ -343,11 +346,13 @@ impl FaroMeta {
             "sdk_integrations",
             &integrations.collect::<Vec<_>>().join(","),
         );
+
         pairs.text("app_name", &app.name);
         pairs.text("app_namespace", &app.namespace);
         pairs.text("app_release", &app.release);
         pairs.text("app_version", &app.version);
         pairs.text("app_environment", &app.environment);
+
         pairs.text("user_email", &user.email);
         pairs.text("user_id", &user.id);
         pairs.text("user_username", &user.username);
@@ -357,6 +362,7 @@ impl FaroMeta {
         pairs.text("page_id", &page.id);
         pairs.text("page_url", &page.url);
         pairs.add_strings("page_attr_", &page.attributes);
+
         pairs.text("browser_name", &browser.name);
         pairs.text("browser_version", &browser.version);
         pairs.text("browser_os", &browser.os);
@@ -376,7 +382,7 @@ impl FaroMeta {
 impl FaroLog {
     pub(super) fn pairs(&self) -> OrderedPairs {
         let mut pairs = OrderedPairs::default();
-        pairs.text("timestamp", &time(&self.timestamp));
+        pairs.text("timestamp", &format_time(&self.timestamp));
         pairs.text("kind", "log");
         pairs.text("message", &self.message);
         pairs.text("level", &self.level);
@@ -391,7 +397,7 @@ impl FaroException {
         let frames = self.stacktrace.iter().flat_map(|trace| &trace.frames);
         let frames: String = frames.map(StackFrame::line).collect();
         let mut pairs = OrderedPairs::default();
-        pairs.text("timestamp", &time(&self.timestamp));
+        pairs.text("timestamp", &format_time(&self.timestamp));
         pairs.text("kind", "exception");
         pairs.text("type", &self.kind);
         pairs.text("value", &self.value);
@@ -423,7 +429,7 @@ impl StackFrame {
 impl FaroMeasurement {
     pub(super) fn pairs(&self) -> OrderedPairs {
         let mut pairs = OrderedPairs::default();
-        pairs.text("timestamp", &time(&self.timestamp));
+        pairs.text("timestamp", &format_time(&self.timestamp));
         pairs.text("kind", "measurement");
         pairs.text("type", &self.kind);
         for (name, value) in &self.values {
@@ -432,7 +438,7 @@ impl FaroMeasurement {
         pairs.trace(&self.trace);
         pairs.add_strings("context_", &self.context);
         for (name, value) in &self.values {
-            pairs.set(format!("value_{name}"), number(*value));
+            pairs.set(format!("value_{name}"), to_json_number(*value));
         }
         pairs
     }
@@ -441,7 +447,7 @@ impl FaroMeasurement {
 impl FaroEvent {
     pub(super) fn pairs(&self) -> OrderedPairs {
         let mut pairs = OrderedPairs::default();
-        pairs.text("timestamp", &time(&self.timestamp));
+        pairs.text("timestamp", &format_time(&self.timestamp));
         pairs.text("kind", "event");
         pairs.text("event_name", &self.name);
         pairs.text("event_domain", &self.domain);

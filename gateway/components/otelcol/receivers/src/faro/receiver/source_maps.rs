@@ -109,21 +109,21 @@ impl LocationBlock {
     fn folder(&self, release: &str) -> Option<PathBuf> {
         let release = release.replace(['/', '\\'], "");
         let mut parts = self.path.split("{{");
-        let mut folder = parts.next().unwrap_or_default().to_owned();
+        let mut directory = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (name, rest) = part.split_once("}}")?;
             if name.trim_matches(|letter| letter == ' ' || letter == '-') != ".Release" {
                 return None;
             }
-            folder.push_str(release.trim_start_matches('.'));
-            folder.push_str(rest);
+            directory.push_str(release.trim_start_matches('.'));
+            directory.push_str(rest);
         }
-        Some(folder.into())
+        Some(directory.into())
     }
 
     /// Returns the expected path of a script's source map.
-    fn file(&self, program: &str, release: &str) -> Option<PathBuf> {
-        let path = program
+    fn file(&self, script: &str, release: &str) -> Option<PathBuf> {
+        let path = script
             .split('?')
             .next()?
             .strip_prefix(&self.minified_path_prefix)?;
@@ -210,14 +210,15 @@ impl SourceMapStore {
         })
     }
 
-    fn slot(&self, program: &str, release: &str) -> Slot {
+    fn slot(&self, script: &str, release: &str) -> Slot {
         let mut known = self.known.lock();
-        let (key, now) = ((program.to_owned(), release.to_owned()), Instant::now());
+        let key = (script.to_owned(), release.to_owned());
+        let now = Instant::now();
         if let Some((slot, used)) = known.get_mut(&key) {
             // Failed lookups expire and are retried.
             let is_missing = slot.get().is_some_and(Option::is_none);
-            let kept = self.arguments.cache.error_cleanup_interval;
-            if !is_missing || now.duration_since(*used) < kept {
+            let retry_interval = self.arguments.cache.error_cleanup_interval;
+            if !is_missing || now.duration_since(*used) < retry_interval {
                 if !is_missing {
                     *used = now;
                 }
@@ -238,15 +239,15 @@ impl SourceMapStore {
         slot
     }
 
-    async fn find(&self, program: &str, release: &str) -> Option<LoadedSourceMap> {
-        let found = match self.read(program, release).await {
-            Some(content) => Ok(Some((content, program.to_owned()))),
-            None => self.download(program).await,
+    async fn find(&self, script: &str, release: &str) -> Option<LoadedSourceMap> {
+        let found = match self.read(script, release).await {
+            Some(content) => Ok(Some((content, script.to_owned()))),
+            None => self.download(script).await,
         };
         let (content, url) = match found {
             Ok(found) => found?,
             Err(why) => {
-                tracing::debug!(program, "source map not found: {why}");
+                tracing::debug!(program = script, "source map not found: {why}");
                 return None;
             }
         };
@@ -254,16 +255,16 @@ impl SourceMapStore {
         match parsed {
             Ok(Ok(map)) => Some(LoadedSourceMap { map, url }),
             Ok(Err(error)) => {
-                tracing::debug!(program, "failed to parse source map: {error}");
+                tracing::debug!(program = script, "failed to parse source map: {error}");
                 None
             }
             Err(_) => None,
         }
     }
 
-    async fn read(&self, program: &str, release: &str) -> Option<Vec<u8>> {
+    async fn read(&self, script: &str, release: &str) -> Option<Vec<u8>> {
         for location in &self.arguments.locations {
-            if let Some(file) = location.file(program, release)
+            if let Some(file) = location.file(script, release)
                 && let Ok(content) = tokio::fs::read(&file).await
             {
                 return Some(content);
@@ -273,19 +274,20 @@ impl SourceMapStore {
     }
 
     /// Downloads a script and the source map it references.
-    async fn download(&self, program: &str) -> Result<Option<(Vec<u8>, String)>, ComponentError> {
-        let Ok(url) = program.parse::<Uri>() else {
+    async fn download(&self, script: &str) -> Result<Option<(Vec<u8>, String)>, ComponentError> {
+        let Ok(url) = script.parse::<Uri>() else {
             return Ok(None);
         };
-        if !self.arguments.download || !self.is_asked(program, &url) {
+        if !self.arguments.download || !self.may_download(script, &url) {
             return Ok(None);
         }
+
         let content = self.get(&url).await?;
         let content = String::from_utf8_lossy(&content);
-        let Some(place) = map_url(&content) else {
+        let Some(location) = map_url(&content) else {
             return Ok(None);
         };
-        if let Some(data) = place.strip_prefix("data:") {
+        if let Some(data) = location.strip_prefix("data:") {
             let (kind, data) = data
                 .split_once(',')
                 .ok_or("the source map's data URL has no data")?;
@@ -294,21 +296,23 @@ impl SourceMapStore {
             } else {
                 data.as_bytes().to_vec()
             };
-            return Ok(Some((data, format!("{program}.map"))));
+            return Ok(Some((data, format!("{script}.map"))));
         }
-        let place = resolve(&url, place).ok_or_else(|| format!("{place:?} is not a valid URL"))?;
-        let is_asked = self.is_asked(&place.to_string(), &place);
-        if is_asked {
-            Ok(Some((self.get(&place).await?, place.to_string())))
+
+        let location =
+            resolve(&url, location).ok_or_else(|| format!("{location:?} is not a valid URL"))?;
+        let is_allowed = self.may_download(&location.to_string(), &location);
+        if is_allowed {
+            Ok(Some((self.get(&location).await?, location.to_string())))
         } else {
             Ok(None)
         }
     }
 
-    fn is_asked(&self, program: &str, url: &Uri) -> bool {
+    fn may_download(&self, script: &str, url: &Uri) -> bool {
         let is_web = matches!(url.scheme_str(), Some("http" | "https"));
         let mut origins = self.arguments.download_from_origins.iter();
-        is_web && origins.any(|origin| matches_wildcards(&format!("{origin}*"), program))
+        is_web && origins.any(|origin| matches_wildcards(&format!("{origin}*"), script))
     }
 
     /// Whether an origin matches the whole host, and not only a prefix or another part of the URL.
@@ -376,12 +380,13 @@ fn is_remote(address: IpAddr) -> bool {
 }
 
 /// Returns the source map URL in the last line of a script.
-fn map_url(program: &str) -> Option<&str> {
-    let line = program.trim_end().lines().next_back()?;
+fn map_url(script: &str) -> Option<&str> {
+    let line = script.trim_end().lines().next_back()?;
     let at = line
         .rfind("sourceMappingURL=")
         .or_else(|| line.rfind("sourceURL="))?;
-    let (comment, url) = (line[..at].trim_end(), line[at..].split_once('=')?.1.trim());
+    let comment = line[..at].trim_end();
+    let url = line[at..].split_once('=')?.1.trim();
     let is_comment = comment.ends_with("//#") || comment.ends_with("//@");
     (is_comment && !url.is_empty() && !url.contains(' ')).then_some(url)
 }
@@ -402,11 +407,11 @@ impl SourceMaps {
 mod tests {
     use super::*;
 
-    fn arguments(text: &str) -> Result<SourceMaps, String> {
+    fn decode_arguments(text: &str) -> Result<SourceMaps, String> {
         support::testing::decode(text)
     }
 
-    fn frame(filename: &str) -> StackFrame {
+    fn stack_frame(filename: &str) -> StackFrame {
         StackFrame {
             function: "x".to_owned(),
             filename: filename.to_owned(),
@@ -422,21 +427,21 @@ mod tests {
 
     #[tokio::test]
     async fn maps_minified_positions_to_sources() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("v1")).unwrap();
-        std::fs::write(folder.path().join("v1/app.js.map"), MAP).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("v1")).unwrap();
+        std::fs::write(directory.path().join("v1/app.js.map"), MAP).unwrap();
         let text = format!(
             r#"download = false
             location {{
                 path                 = "{}/{{{{ .Release }}}}"
                 minified_path_prefix = "http://shop/js/"
             }}"#,
-            folder.path().display()
+            directory.path().display()
         );
-        let store = SourceMapStore::new(&arguments(&text).unwrap()).unwrap();
+        let store = SourceMapStore::new(&decode_arguments(&text).unwrap()).unwrap();
         let mut frames = [
-            frame("http://shop/js/app.js?a=b"),
-            frame("http://shop/js/other.js"),
+            stack_frame("http://shop/js/app.js?a=b"),
+            stack_frame("http://shop/js/other.js"),
         ];
         store.map(&mut frames, "../v1", Instant::now()).await;
         let expected = StackFrame {
@@ -446,7 +451,7 @@ mod tests {
             lineno: 3,
             colno: 4,
         };
-        assert_eq!(frames, [expected, frame("http://shop/js/other.js")]);
+        assert_eq!(frames, [expected, stack_frame("http://shop/js/other.js")]);
     }
 
     #[test]
@@ -465,7 +470,7 @@ mod tests {
     #[test]
     fn origins_name_only_whole_hosts() {
         let origins = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
-        let store = SourceMapStore::new(&arguments(origins).unwrap()).unwrap();
+        let store = SourceMapStore::new(&decode_arguments(origins).unwrap()).unwrap();
         for (url, is_listed, is_named) in [
             ("http://localhost:8080/a.js", true, true),
             ("http://127.0.0.1/a.js", false, false),
@@ -474,14 +479,14 @@ mod tests {
             ("file:///etc/passwd", false, false),
         ] {
             let uri = url.parse().unwrap_or_default();
-            assert_eq!(store.is_asked(url, &uri), is_listed, "{url}");
+            assert_eq!(store.may_download(url, &uri), is_listed, "{url}");
             assert_eq!(store.names_host(&uri), is_named, "{url}");
         }
     }
 
     #[test]
     fn the_last_line_names_the_source_map() {
-        for (program, url) in [
+        for (script, url) in [
             ("a()\n//# sourceMappingURL=a.js.map\n", Some("a.js.map")),
             (
                 "a();//@ sourceMappingURL=/m/a.js.map\r\n",
@@ -491,10 +496,10 @@ mod tests {
             ("var x = 'sourceMappingURL=a'", None),
             ("", None),
         ] {
-            assert_eq!(map_url(program), url, "{program}");
+            assert_eq!(map_url(script), url, "{script}");
         }
         assert!(
-            arguments(
+            decode_arguments(
                 r#"location { path = "/a/{{ .Name }}"
             minified_path_prefix = "" }"#
             )

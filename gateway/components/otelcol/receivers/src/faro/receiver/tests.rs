@@ -2,23 +2,23 @@ use serde::Deserialize;
 
 use super::*;
 
-fn arguments(text: &str) -> Arguments {
+fn decode_arguments(text: &str) -> Arguments {
     support::testing::decode(&format!("{text}\noutput {{ }}")).unwrap()
 }
 
-fn share() -> RequestReservation {
+fn large_reservation() -> RequestReservation {
     RequestReservation::new(engine::batch::MemoryBudget::new(1 << 30))
 }
 
-fn lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, LokiEntry)> {
+fn render_lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, LokiEntry)> {
     let meta = payload::FaroMeta::default().pairs();
-    let mut share = share();
+    let mut share = large_reservation();
     let mut lines = LabeledLines::new(arguments, &meta, &mut share);
     lines.add(item).unwrap();
     lines.entries
 }
 
-fn read<'a, T: Deserialize<'a>>(text: &'a str) -> T {
+fn parse_json<'a, T: Deserialize<'a>>(text: &'a str) -> T {
     serde_json::from_str(text).unwrap()
 }
 
@@ -37,25 +37,26 @@ fn log_lines_match_alloy() {
     let event = r#"{"name": "open_basket", "domain": "shop",
         "attributes": {"origin": "header"}, "timestamp": "2026-03-14T08:05:42.250Z"}"#;
     let time = r#"timestamp="2026-03-14 08:05:42.25 +0000 UTC""#;
+
     for (pairs, expected) in [
         (
-            read::<FaroLog>(LOG).pairs(),
+            parse_json::<FaroLog>(LOG).pairs(),
             r#"kind=log message="Basket restored from storage" level=info traceID=7c01e5b2d94f4a6680b3c1f0a25d9e47 spanID=19d7f03b6ac2e854"#,
         ),
         (
-            read::<FaroException>(exception).pairs(),
+            parse_json::<FaroException>(exception).pairs(),
             r#"kind=exception type=Error value="Coupon 'spring' has expired" stacktrace="Error: Coupon 'spring' has expired\n  at ? (http://shop:8080/assets/basket.js:310:42)\n  at applyCoupon (http://shop:8080/a.js:77:9)" hash=15827700990278048239"#,
         ),
         (
-            read::<FaroMeasurement>(measurement).pairs(),
+            parse_json::<FaroMeasurement>(measurement).pairs(),
             "kind=measurement type=sum fetch=14.000000 render=31.750000 context_host=localhost value_fetch=14 value_render=31.75",
         ),
         (
-            read::<FaroEvent>(event).pairs(),
+            parse_json::<FaroEvent>(event).pairs(),
             "kind=event event_name=open_basket event_domain=shop event_data_origin=header",
         ),
     ] {
-        let written = lines(&arguments(""), pairs);
+        let written = render_lines(&decode_arguments(""), pairs);
         assert_eq!(
             written[0].1.line,
             format!("{time} {expected} browser_mobile=false")
@@ -67,7 +68,7 @@ fn log_lines_match_alloy() {
 fn ignores_nulls_and_accepts_numbers_as_strings() {
     let request = r#"{"logs": null, "meta": {"user": {"id": 7, "email": null}, "session": null},
         "events": [{"name": "lcp", "trace": null, "attributes": {"size": 5, "is_last": true, "element": null}}]}"#;
-    let payload: FaroPayload<'_> = read(request);
+    let payload: FaroPayload<'_> = parse_json(request);
     let event: FaroEvent = item_of(payload.events[0]).unwrap();
     let written: Vec<(String, String)> = [event.pairs(), payload.meta.pairs()]
         .iter()
@@ -92,11 +93,11 @@ fn ignores_nulls_and_accepts_numbers_as_strings() {
 
 #[test]
 fn labels_use_static_or_entry_values() {
-    let arguments = arguments(
+    let arguments = decode_arguments(
         r#"log_format = "json"
         extra_log_labels = { app = "shop", kind = "", nothing = "" }"#,
     );
-    let written = lines(&arguments, read::<FaroLog>(LOG).pairs());
+    let written = render_lines(&arguments, parse_json::<FaroLog>(LOG).pairs());
     assert_eq!(written[0].0.to_string(), r#"{app="shop", kind="log"}"#);
     assert_eq!(
         written[0].1.line,
@@ -106,10 +107,11 @@ fn labels_use_static_or_entry_values() {
 
 #[test]
 fn limits_total_log_size_per_request() {
-    let (arguments, mut meta) = (arguments(""), payload::FaroMeta::default());
+    let arguments = decode_arguments("");
+    let mut meta = payload::FaroMeta::default();
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
-    let mut share = share();
+    let mut share = large_reservation();
     let mut lines = LabeledLines::new(&arguments, &meta, &mut share);
     let added = (0..20).map(|_| lines.add(FaroLog::default().pairs()));
     assert_eq!(added.take_while(Result::is_ok).count(), 9);
@@ -119,12 +121,12 @@ fn limits_total_log_size_per_request() {
 fn parses_spans_and_refuses_malformed_ones() {
     let traces = r#"{"traces": {"resourceSpans": [{"scopeSpans": [{"spans": [
         {"traceId": "7c01e5b2d94f4a6680b3c1f0a25d9e47", "spanId": "19d7f03b6ac2e854", "name": "click"}]}]}]}}"#;
-    let payload: FaroPayload<'_> = read(traces);
-    let spans = spans_of(payload.traces.unwrap(), &mut share()).unwrap();
+    let payload: FaroPayload<'_> = parse_json(traces);
+    let spans = spans_of(payload.traces.unwrap(), &mut large_reservation()).unwrap();
     assert_eq!(spans.0.unwrap().items(), 1);
-    let payload: FaroPayload<'_> = read(r#"{"traces": {"resourceSpans": 1}}"#);
+    let payload: FaroPayload<'_> = parse_json(r#"{"traces": {"resourceSpans": 1}}"#);
     assert_eq!(
-        spans_of(payload.traces.unwrap(), &mut share())
+        spans_of(payload.traces.unwrap(), &mut large_reservation())
             .unwrap_err()
             .reason,
         "malformed"

@@ -11,7 +11,7 @@ use kube::{
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::{ApiError, REQUEST_TIMEOUT, get, send};
+use super::{ApiError, REQUEST_TIMEOUT, get_object, send_request};
 use crate::polling::json::JsonFields;
 
 /// Objects per list page, which bounds the memory for decoding.
@@ -88,7 +88,8 @@ impl ObjectCollection {
             ..ListParams::default()
         };
         let request = Request::new(self.path.as_str()).list(&parameters)?;
-        let mut list = send(&self.client, request).await?;
+        let mut list = send_request(&self.client, request).await?;
+
         let mut objects = list
             .get_mut("items")
             .and_then(Value::as_array_mut)
@@ -102,6 +103,7 @@ impl ObjectCollection {
                 .entry("apiVersion")
                 .or_insert_with(|| list.text("/apiVersion").into());
         }
+
         Ok(ObjectPage {
             objects,
             version: list.text("/metadata/resourceVersion").to_owned(),
@@ -165,7 +167,7 @@ pub(crate) async fn discover_api(
     if group.is_empty() {
         candidates.push("/api/v1".to_owned());
     }
-    for other in get(client, "/apis").await?.list("/groups") {
+    for other in get_object(client, "/apis").await?.list("/groups") {
         if group.is_empty() || other.text("/name") == group {
             // The server sorts versions by preference.
             let versions = other.list("/versions").iter();
@@ -175,7 +177,7 @@ pub(crate) async fn discover_api(
     }
     let mut failure = ApiError::UnknownResource(plural.to_owned());
     for api in candidates {
-        match get(client, &api).await {
+        match get_object(client, &api).await {
             Ok(resources) if resources.named("/resources", plural).is_null() => {}
             Ok(_) => return Ok(api),
             Err(error) if api == "/api/v1" => return Err(error),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use support::{ArgumentError, clock};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{ApiError, get, send};
+use super::{ApiError, get_object, send_request};
 use crate::polling::json::JsonFields;
 
 /// One identity per process, so that a reload keeps the lease and receivers can share one.
@@ -113,7 +113,7 @@ impl LeaderElector {
         } = &self.settings;
         let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{lease_namespace}/leases");
         let path = format!("{leases}/{lease_name}");
-        let (request, lease) = match get(&self.client, &path).await {
+        let (request, lease) = match get_object(&self.client, &path).await {
             Ok(lease) => (Request::put(path.as_str()), lease),
             Err(error) if error.has_status(StatusCode::NOT_FOUND) => (
                 Request::post(leases),
@@ -121,6 +121,7 @@ impl LeaderElector {
             ),
             Err(error) => return Err(error),
         };
+
         let spec = &lease["spec"];
         if *spec != self.observed.0 {
             self.observed = (spec.clone(), Instant::now());
@@ -132,6 +133,7 @@ impl LeaderElector {
         if !(is_own || is_expired || holder.is_empty()) {
             return Ok(false);
         }
+
         let now = format!("{:.6}", clock::timestamp());
         let acquired = if is_own {
             spec.text("/acquireTime")
@@ -154,13 +156,16 @@ impl LeaderElector {
                 "leaseTransitions": transitions,
             },
         });
+
         let request = request
             .header(CONTENT_TYPE, "application/json")
             .body(claimed.to_string().into_bytes())?;
-        match send(&self.client, request).await {
+        match send_request(&self.client, request).await {
             // The other writer can be a receiver of this process.
             Err(error) if error.has_status(StatusCode::CONFLICT) => {
-                Ok(get(&self.client, &path).await?.text("/spec/holderIdentity")
+                Ok(get_object(&self.client, &path)
+                    .await?
+                    .text("/spec/holderIdentity")
                     == IDENTITY.as_str())
             }
             result => result.map(|_| true),

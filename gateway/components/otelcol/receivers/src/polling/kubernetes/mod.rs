@@ -91,13 +91,13 @@ pub(crate) async fn connect(server: &ServerArguments) -> Result<Client, Componen
     Ok(access.connect(Arc::new(())).await?)
 }
 
-async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Value, ApiError> {
+async fn send_request(client: &Client, request: Request<Vec<u8>>) -> Result<Value, ApiError> {
     Ok(tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(client.request::<Value>(request))).await??)
 }
 
-pub(crate) async fn get(client: &Client, path: &str) -> Result<Value, ApiError> {
+pub(crate) async fn get_object(client: &Client, path: &str) -> Result<Value, ApiError> {
     let request = Request::get(path).body(Vec::new())?;
-    send(client, request).await
+    send_request(client, request).await
 }
 
 /// Removes the runtime from an ID such as `containerd://1a2b`.

@@ -159,6 +159,7 @@ impl LogsClient {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
         })?;
+
         let service = |name: &str, host: &str| -> Result<AwsEndpoint, ComponentError> {
             let url = endpoint((name, host), &arguments.region, variable);
             Ok(AwsEndpoint {
@@ -172,7 +173,9 @@ impl LogsClient {
                 timeout: REQUEST_TIMEOUT,
             })
         };
-        let (logs, sts) = (service("CLOUDWATCH_LOGS", "logs")?, service("STS", "sts")?);
+
+        let logs = service("CLOUDWATCH_LOGS", "logs")?;
+        let sts = service("STS", "sts")?;
         let response = sts
             .post_form("Action=GetCallerIdentity&Version=2011-06-15".to_owned())
             .await?;
@@ -230,8 +233,10 @@ impl LogsClient {
                 .flat_map(|named| LogSelection::of_group(&named.group_name, &named.streams, false))
                 .collect());
         }
+
         let search = groups.autodiscover.clone().unwrap_or_default();
-        let (mut request, mut found) = (json!({}), Vec::new());
+        let mut request = json!({});
+        let mut found = Vec::new();
         if !search.prefix.is_empty() {
             request["logGroupNamePrefix"] = json!(search.prefix);
         }
@@ -244,6 +249,7 @@ impl LogsClient {
                 break;
             }
         }
+
         if found.len() > search.limit {
             tracing::warn!(
                 "reading only the first {} CloudWatch log groups; raise limit or set prefix in autodiscover",

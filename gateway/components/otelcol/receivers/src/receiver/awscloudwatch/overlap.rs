@@ -80,7 +80,7 @@ impl PollOverlap {
 mod tests {
     use super::*;
 
-    fn event(timestamp: u64, ingestion_time: u64) -> LogEvent {
+    fn log_event(timestamp: u64, ingestion_time: u64) -> LogEvent {
         LogEvent {
             event_id: ingestion_time.to_string(),
             log_stream_name: String::new(),
@@ -94,12 +94,12 @@ mod tests {
     fn late_events_are_forwarded_once() {
         for (stored_ingestion, is_late) in [(0, false), (20, false), (19, true)] {
             let mut overlap = PollOverlap::restore(0, stored_ingestion);
-            assert_eq!(overlap.admit_event(&event(5, 20), false), is_late);
+            assert_eq!(overlap.admit_event(&log_event(5, 20), false), is_late);
             overlap.advance_to(5);
 
-            assert!(!overlap.admit_event(&event(5, 20), false));
-            assert!(overlap.admit_event(&event(5, 10), false));
-            assert!(!overlap.admit_event(&event(5, 10), true));
+            assert!(!overlap.admit_event(&log_event(5, 20), false));
+            assert!(overlap.admit_event(&log_event(5, 10), false));
+            assert!(!overlap.admit_event(&log_event(5, 10), true));
         }
     }
 
@@ -107,10 +107,10 @@ mod tests {
     fn evicted_events_are_not_repeated() {
         let mut overlap = PollOverlap::restore(0, 1);
         for timestamp in 0..=EVENTS_MAX as u64 {
-            assert!(overlap.admit_event(&event(timestamp, 2), true));
+            assert!(overlap.admit_event(&log_event(timestamp, 2), true));
         }
 
         assert!(overlap.evict_surplus(0));
-        assert!(!overlap.admit_event(&event(0, 2), false));
+        assert!(!overlap.admit_event(&log_event(0, 2), false));
     }
 }

@@ -17,8 +17,13 @@ use support::clock;
 use super::api::{LogEvent, LogsClient};
 
 /// Returns one resource per log stream.
-pub(super) fn encode(client: &LogsClient, group: &str, events: Vec<LogEvent>) -> OtlpPayload {
-    let (count, now) = (events.len() as u64, clock::nanoseconds());
+pub(super) fn encode_events(
+    client: &LogsClient,
+    group: &str,
+    events: Vec<LogEvent>,
+) -> OtlpPayload {
+    let count = events.len() as u64;
+    let now = clock::nanoseconds();
     let mut streams: BTreeMap<String, Vec<LogRecord>> = BTreeMap::new();
     for event in events {
         streams
@@ -27,20 +32,21 @@ pub(super) fn encode(client: &LogsClient, group: &str, events: Vec<LogEvent>) ->
             .push(LogRecord {
                 time_unix_nano: event.timestamp.saturating_mul(1_000_000),
                 observed_time_unix_nano: now,
-                body: Some(string(event.message)),
-                attributes: vec![attribute("id", &event.event_id)],
+                body: Some(string_value(event.message)),
+                attributes: vec![text_attribute("id", &event.event_id)],
                 ..LogRecord::default()
             });
     }
+
     let resources = streams
         .into_iter()
         .map(|(stream, log_records)| ResourceLogs {
             resource: Some(Resource {
                 attributes: vec![
-                    attribute("aws.region", client.region()),
-                    attribute("cloudwatch.log.group.name", group),
-                    attribute("cloud.account.id", &client.account),
-                    attribute("cloudwatch.log.stream", &stream),
+                    text_attribute("aws.region", client.region()),
+                    text_attribute("cloudwatch.log.group.name", group),
+                    text_attribute("cloud.account.id", &client.account),
+                    text_attribute("cloudwatch.log.stream", &stream),
                 ],
                 ..Resource::default()
             }),
@@ -50,22 +56,23 @@ pub(super) fn encode(client: &LogsClient, group: &str, events: Vec<LogEvent>) ->
             }],
             ..ResourceLogs::default()
         });
+
     let request = ExportLogsServiceRequest {
         resource_logs: resources.collect(),
     };
     OtlpPayload::plain(Signal::Logs, count, request.encode_to_vec().into())
 }
 
-fn string(value: String) -> AnyValue {
+fn string_value(value: String) -> AnyValue {
     AnyValue {
         value: Some(Value::StringValue(value)),
     }
 }
 
-fn attribute(key: &str, value: &str) -> KeyValue {
+fn text_attribute(key: &str, value: &str) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
-        value: Some(string(value.to_owned())),
+        value: Some(string_value(value.to_owned())),
         ..KeyValue::default()
     }
 }

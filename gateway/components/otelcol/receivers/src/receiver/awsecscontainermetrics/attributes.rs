@@ -22,6 +22,7 @@ pub(super) fn set_task(resource: &mut ScrapedResource, task: &Value) {
     if let kind @ ("ec2" | "fargate") = task.text("/LaunchType").to_lowercase().as_str() {
         resource.set("aws.ecs.launchtype", kind);
     }
+
     let arn = task.text("/TaskARN");
     for (key, value) in [
         (

@@ -86,17 +86,18 @@ impl ListedObject {
 }
 
 /// Returns the keys that start with `prefix`, oldest first.
-pub(super) async fn list(
+pub(super) async fn list_keys(
     archive: &S3Archive,
     prefix: &str,
     budget: &MemoryBudget,
 ) -> Result<Vec<String>, DownloadError> {
-    let (mut objects, mut token) = (Vec::new(), None::<String>);
+    let mut objects = Vec::new();
+    let mut token = None::<String>;
     loop {
         let mut query = vec![("list-type", "2"), ("prefix", prefix)];
         query.extend(token.as_deref().map(|token| ("continuation-token", token)));
         let mut memory = WorkingMemory::new(budget, &BatchContext::default());
-        let body = get(archive, "", &query, &mut memory).await?;
+        let body = get_bytes(archive, "", &query, &mut memory).await?;
         let page: ListingPage = quick_xml::de::from_reader(&body[..])
             .map_err(|error| retryable(format!("invalid object listing: {error}")))?;
         objects.extend(page.contents);
@@ -114,7 +115,7 @@ pub(super) async fn list(
 }
 
 /// Returns the data of an object, with the memory that is reserved for it.
-pub(super) async fn object(
+pub(super) async fn fetch_object(
     archive: &S3Archive,
     key: &str,
     signal: Signal,
@@ -129,11 +130,12 @@ pub(super) async fn object(
     if !is_json && !name.ends_with(".binpb") {
         return Err(permanent("unsupported format: expected .json or .binpb"));
     }
+
     let mut context = BatchContext::default();
     let mut memory = WorkingMemory::new(budget, &context);
-    let body = get(archive, key, &[], &mut memory).await?;
+    let body = get_bytes(archive, key, &[], &mut memory).await?;
     let decoded = offload(OBJECT_BYTES_MAX, move || {
-        let mut body = decompress(codec, body, &mut memory)?;
+        let mut body = decompress_object(codec, body, &mut memory)?;
         let limits = Budget::for_bodies(body.len() as u64);
         if is_json {
             memory.reserve(body.len())?;
@@ -152,7 +154,7 @@ pub(super) async fn object(
 }
 
 /// Decompresses with a growing limit, so that the memory is reserved before it is allocated.
-fn decompress(
+fn decompress_object(
     codec: Codec,
     body: Bytes,
     memory: &mut WorkingMemory,
@@ -173,7 +175,7 @@ fn decompress(
     }
 }
 
-async fn get(
+async fn get_bytes(
     archive: &S3Archive,
     key: &str,
     query: &[(&str, &str)],
@@ -187,6 +189,7 @@ async fn get(
         // Some services would otherwise decompress the object.
         headers.insert("accept-encoding", http::HeaderValue::from_static("gzip"));
     }
+
     let timed_out = |_| retryable(format!("no data received for {READ_TIMEOUT:?}"));
     let response = archive
         .client
@@ -195,7 +198,10 @@ async fn get(
         .await
         .map_err(timed_out)?
         .map_err(retryable)?;
-    let (status, mut stream, mut body) = (response.status(), response.into_body(), Vec::new());
+
+    let status = response.status();
+    let mut stream = response.into_body();
+    let mut body = Vec::new();
     while let Some(frame) = timeout(READ_TIMEOUT, stream.frame())
         .await
         .map_err(timed_out)?
@@ -210,6 +216,7 @@ async fn get(
         memory.reserve(2 * data.len())?;
         body.extend_from_slice(&data);
     }
+
     if status.is_success() {
         return Ok(body.into());
     }

@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    frames::{FrameReader, acknowledgement, broken},
+    frames::{FrameReader, ack_frame, connection_error},
 };
 
 /// A larger window is committed in several batches. Filebeat's default of 2,048 events usually fits.
@@ -117,6 +117,7 @@ impl BeatsListener {
         if let Some(address) = address {
             client.extensions.insert(ClientAddress(address));
         }
+
         let served = if let Some(tls) = &self.tls {
             let handshake = timeout(HEADER_TIMEOUT, tls.accept(stream));
             let stream = match stop.run_until_cancelled(handshake).await {
@@ -138,6 +139,7 @@ impl BeatsListener {
         } else {
             self.receive(stream, &client, &activity, &stop).await
         };
+
         if let Err(refusal) = served {
             self.warn("closing a Beats connection", address, &refusal);
         }
@@ -169,11 +171,11 @@ impl BeatsListener {
                     biased;
                     result = &mut committed => break Some(result),
                     () = &mut stopped => break None,
-                    () = sleep(self.arguments.keepalive_interval) => acknowledge(&mut writer, 0).await?,
+                    () = sleep(self.arguments.keepalive_interval) => send_ack(&mut writer, 0).await?,
                 }
             };
             if let Some(Ok(sequence)) = result {
-                acknowledge(&mut writer, sequence).await?;
+                send_ack(&mut writer, sequence).await?;
                 continue;
             }
 
@@ -183,12 +185,12 @@ impl BeatsListener {
                 drop(committed);
                 drop(frames);
                 let closing = async {
-                    acknowledge(&mut writer, sequence).await?;
-                    writer.shutdown().await.map_err(broken)?;
+                    send_ack(&mut writer, sequence).await?;
+                    writer.shutdown().await.map_err(connection_error)?;
                     // Closing with unread data resets the connection, which can discard the acknowledgement.
                     tokio::io::copy(&mut reader, &mut tokio::io::sink())
                         .await
-                        .map_err(broken)
+                        .map_err(connection_error)
                 };
                 let _ = timeout(STOP_GRACE, closing).await;
             }
@@ -218,6 +220,7 @@ impl BeatsListener {
                     Err(refusal) => back_off(refusal).await?,
                 }
             };
+
             let memory = RequestReservation::for_tenant(self.memory.clone(), &sender.tenant);
             let mut batch = EventBatch {
                 sender,
@@ -262,7 +265,8 @@ impl BeatsListener {
         length: usize,
         batch: &mut EventBatch,
     ) -> Result<(), Refusal> {
-        let (held, memory_max) = (batch.memory.bytes(), self.memory.limit() / 2);
+        let held = batch.memory.bytes();
+        let memory_max = self.memory.limit() / 2;
         let buffer_bytes = BUFFER_COPIES * length as u64;
         let size_max = self.arguments.max_event_size.bytes();
         let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
@@ -340,13 +344,15 @@ impl BeatsListener {
             sequences,
             memory,
         } = batch;
-        let body = wrap(1, wrap(2, records));
+
+        let body = wrap_in_field(1, wrap_in_field(2, records));
         let reservation = memory.settle(DECODER_BYTES + body.len() as u64);
         let mut parts = vec![OtlpPayload::plain(
             Signal::Logs,
             sequences.len() as u64,
             body.into(),
         )];
+
         let mut finished = 0;
         while let Some(part) = parts.pop() {
             let context = BatchContext {
@@ -424,13 +430,13 @@ async fn back_off(refusal: Refusal) -> Result<(), Refusal> {
     }
 }
 
-async fn acknowledge(writer: &mut (impl AsyncWrite + Unpin), sequence: u32) -> Result<(), Refusal> {
+async fn send_ack(writer: &mut (impl AsyncWrite + Unpin), sequence: u32) -> Result<(), Refusal> {
     within_timeout(async {
         writer
-            .write_all(&acknowledgement(sequence))
+            .write_all(&ack_frame(sequence))
             .await
-            .map_err(broken)?;
-        writer.flush().await.map_err(broken)
+            .map_err(connection_error)?;
+        writer.flush().await.map_err(connection_error)
     })
     .await
 }
@@ -441,7 +447,7 @@ async fn within_timeout(io: impl Future<Output = Result<(), Refusal>>) -> Result
 }
 
 /// Encodes a message whose only field has this content.
-fn wrap(field: u32, content: Vec<u8>) -> Vec<u8> {
+fn wrap_in_field(field: u32, content: Vec<u8>) -> Vec<u8> {
     let mut message = Vec::new();
     write::bytes(&mut message, field, &content);
     message

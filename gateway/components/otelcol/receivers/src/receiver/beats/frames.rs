@@ -38,7 +38,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut header = [0; 2];
         match self.read_exact(&mut header).await {
             Ok(()) if &header == b"2W" => self.number().await.map(Some),
-            Ok(()) => Err(unexpected(header, "a window")),
+            Ok(()) => Err(unexpected_frame(header, "a window")),
             Err(refusal) if refusal.is_retryable() => Ok(None),
             Err(refusal) => Err(refusal),
         }
@@ -55,7 +55,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     let length = self.number().await? as usize;
                     self.compressed = Some((Decompress::new(true), length));
                 }
-                _ => return Err(unexpected(header, "an event")),
+                _ => return Err(unexpected_frame(header, "an event")),
             }
         }
     }
@@ -90,19 +90,29 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Makes progress in the stream, and returns the number of bytes written, which may be zero.
     async fn read(&mut self, out: &mut [u8]) -> Result<usize, Refusal> {
         let Some((decoder, unread)) = &mut self.compressed else {
-            return self.stream.read_exact(out).await.map_err(broken);
+            return self.stream.read_exact(out).await.map_err(connection_error);
         };
-        if *unread > 0 && self.stream.fill_buf().await.map_err(broken)?.is_empty() {
-            return Err(broken(io::ErrorKind::UnexpectedEof.into()));
+        if *unread > 0
+            && self
+                .stream
+                .fill_buf()
+                .await
+                .map_err(connection_error)?
+                .is_empty()
+        {
+            return Err(connection_error(io::ErrorKind::UnexpectedEof.into()));
         }
+
         let input = self.stream.buffer();
         let input = &input[..input.len().min(*unread)];
-        let (read, written) = (decoder.total_in(), decoder.total_out());
+        let read = decoder.total_in();
+        let written = decoder.total_out();
         let status = decoder.decompress(input, out, FlushDecompress::None);
         let read = (decoder.total_in() - read) as usize;
         let written = (decoder.total_out() - written) as usize;
         self.stream.consume(read);
         *unread -= read;
+
         if decoder.total_out() > self.decompressed_max {
             let message = "a frame exceeds max_decompressed_size: lower the client's bulk_max_size";
             return Err(Refusal::invalid("too_large", message));
@@ -121,20 +131,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-pub(super) fn acknowledgement(sequence: u32) -> [u8; 6] {
+pub(super) fn ack_frame(sequence: u32) -> [u8; 6] {
     let mut frame = *b"2A\0\0\0\0";
     frame[2..].copy_from_slice(&sequence.to_be_bytes());
     frame
 }
 
-pub(super) fn broken(error: io::Error) -> Refusal {
+pub(super) fn connection_error(error: io::Error) -> Refusal {
     Refusal::unavailable(
         "broken",
         format!("the connection failed inside a window: {error}"),
     )
 }
 
-fn unexpected(header: [u8; 2], expected: &str) -> Refusal {
+fn unexpected_frame(header: [u8; 2], expected: &str) -> Refusal {
     let cause = match header[0] {
         TLS_HANDSHAKE => "the client uses TLS, but the receiver has no tls block",
         b'1' => "Lumberjack v1 is not supported",

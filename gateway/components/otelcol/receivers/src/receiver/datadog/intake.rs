@@ -127,12 +127,13 @@ impl IntakeForwarder {
     ) -> HttpResponse {
         let codec = match ingest.codec(&head.headers) {
             Ok(codec) => codec,
-            Err(answer) => return *answer,
+            Err(response) => return *response,
         };
         let received = match ingest.receive(Signal::Metrics, codec, head, body).await {
             Ok(received) => received,
             Err(refusal) => return refuse(&refusal),
         };
+
         let sent = async {
             let mut request = self.api.request(received.body().clone())?;
             for name in [
@@ -145,11 +146,12 @@ impl IntakeForwarder {
                 }
             }
             let client = self.client.as_ref().map_err(Clone::clone)?;
-            let answer = client.send(request, TIMEOUT).await;
-            answer.map_err(|error| error.to_string())
+            let response = client.send(request, TIMEOUT).await;
+            response.map_err(|error| error.to_string())
         };
+
         match sent.await {
-            Ok(answer) => plain(answer.status, answer.body),
+            Ok(response) => plain(response.status, response.body),
             Err(reason) => {
                 tracing::warn!("failed to forward host metadata to Datadog: {reason}");
                 plain(StatusCode::BAD_GATEWAY, "Datadog did not respond\n")
@@ -192,8 +194,8 @@ mod tests {
                 "site: ",
             ),
         ] {
-            let wrong = decode::<IntakeBlock>(arguments).unwrap_err();
-            assert!(wrong.contains(expected), "{arguments}: {wrong}");
+            let error = decode::<IntakeBlock>(arguments).unwrap_err();
+            assert!(error.contains(expected), "{arguments}: {error}");
         }
         assert!(
             decode::<IntakeBlock>("behavior = \"disable\"")

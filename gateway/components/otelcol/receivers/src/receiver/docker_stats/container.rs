@@ -12,7 +12,12 @@ use crate::polling::{
 /// The kernel's default CFS period in microseconds.
 const DEFAULT_CPU_PERIOD: f64 = 100_000.0;
 
-pub(super) fn record(arguments: &Arguments, details: &Value, stats: &Value, scrape: &mut Scrape) {
+pub(super) fn record_container(
+    arguments: &Arguments,
+    details: &Value,
+    stats: &Value,
+    scrape: &mut Scrape,
+) {
     let command: Vec<_> = details
         .list("/Config/Cmd")
         .iter()
@@ -30,6 +35,7 @@ pub(super) fn record(arguments: &Arguments, details: &Value, stats: &Value, scra
         ),
         ("container.command_line", command.join(" ").as_str()),
     ]);
+
     for variable in details.list("/Config/Env").iter().filter_map(Value::as_str) {
         if let Some((name, value)) = variable.split_once('=')
             && let Some(attribute) = arguments.env_vars_to_metric_labels.get(name)
@@ -45,6 +51,7 @@ pub(super) fn record(arguments: &Arguments, details: &Value, stats: &Value, scra
                 .unwrap_or_default(),
         );
     }
+
     resource.start_time = clock::of_rfc3339(details.text("/State/StartedAt"));
     if let Some(start) = resource.start_time {
         resource.record(
@@ -56,6 +63,7 @@ pub(super) fn record(arguments: &Arguments, details: &Value, stats: &Value, scra
     if let Some(limit) = cpu_limit(&details["HostConfig"]) {
         resource.record("container.cpu.limit", limit, &[]);
     }
+
     resource.record_group("inspect", &[], |key| details.number(key));
     resource.record_group("stats", &[], |key| stats.number(key));
     record_cpu(stats, resource);
@@ -64,7 +72,8 @@ pub(super) fn record(arguments: &Arguments, details: &Value, stats: &Value, scra
 }
 
 fn record_cpu(stats: &Value, resource: &mut ScrapedResource) {
-    let (now, before) = (&stats["cpu_stats"], &stats["precpu_stats"]);
+    let now = &stats["cpu_stats"];
+    let before = &stats["precpu_stats"];
     let cores = now.list("/cpu_usage/percpu_usage");
     for (index, time) in cores.iter().filter_map(Value::as_u64).enumerate() {
         resource.record(
@@ -110,7 +119,8 @@ fn record_devices(stats: &Value, resource: &mut ScrapedResource) {
     }
     for (group, entries) in stats["blkio_stats"].as_object().into_iter().flatten() {
         for entry in entries.as_array().into_iter().flatten() {
-            let (major, minor) = (entry["major"].to_string(), entry["minor"].to_string());
+            let major = entry["major"].to_string();
+            let minor = entry["minor"].to_string();
             let operation = entry.text("/op").to_lowercase();
             let attributes = [
                 ("device_major", major.as_str()),

@@ -64,13 +64,14 @@ impl LineFields {
             meta,
             &[("/sdk/name", "sdk_name"), ("/sdk/version", "sdk_version")],
         );
-        let integrations = elements(&meta["sdk"]["integrations"])
+        let integrations = array_elements(&meta["sdk"]["integrations"])
             .iter()
-            .map(|it| format!("{}:{}", text(&it["name"]), text(&it["version"])));
+            .map(|it| format!("{}:{}", to_text(&it["name"]), to_text(&it["version"])));
         fields.set(
             "sdk_integrations",
             integrations.collect::<Vec<_>>().join(","),
         );
+
         fields.copy(meta, CLIENT);
         fields.set(
             "browser_mobile",
@@ -85,9 +86,10 @@ impl LineFields {
             "browser_brands",
             brands.as_str().unwrap_or_default().to_owned(),
         );
-        for (index, brand) in elements(brands).iter().enumerate() {
-            fields.set_members(&format!("browser_brand_{index}_"), brand, text);
+        for (index, brand) in array_elements(brands).iter().enumerate() {
+            fields.set_members(&format!("browser_brand_{index}_"), brand, to_text);
         }
+
         if meta["k6"]["isK6Browser"].as_bool() == Some(true) {
             fields.set("k6_isK6Browser", "true".to_owned());
         }
@@ -97,10 +99,12 @@ impl LineFields {
 
     /// Formats an item, followed by these fields.
     pub(super) fn line(&self, kind: &str, item: &Json) -> String {
-        let (mut fields, time) = (Self::default(), text(&item["timestamp"]));
+        let mut fields = Self::default();
+        let time = to_text(&item["timestamp"]);
         let parsed = time.parse::<jiff::Timestamp>();
         fields.set("timestamp", parsed.map_or(time, |time| time.to_string()));
         fields.set("kind", kind.to_owned());
+
         match kind {
             "log" => fields.copy(
                 item,
@@ -125,6 +129,7 @@ impl LineFields {
                 ],
             ),
         }
+
         for table in [TRACE, CONTEXT, &[("/values", "value_")], ACTION] {
             fields.copy(item, table);
         }
@@ -154,8 +159,8 @@ impl LineFields {
     fn copy(&mut self, source: &Json, table: &FieldTable) {
         for (pointer, name) in table {
             match source.pointer(pointer) {
-                Some(object) if name.ends_with('_') => self.set_members(name, object, text),
-                Some(value) => self.set(name, text(value)),
+                Some(object) if name.ends_with('_') => self.set_members(name, object, to_text),
+                Some(value) => self.set(name, to_text(value)),
                 None => {}
             }
         }
@@ -165,12 +170,12 @@ impl LineFields {
 fn stack_trace(exception: &Json) -> String {
     let mut trace = format!(
         "{}: {}",
-        text(&exception["type"]),
-        text(&exception["value"])
+        to_text(&exception["type"]),
+        to_text(&exception["value"])
     );
-    for frame in elements(&exception["stacktrace"]["frames"]) {
+    for frame in array_elements(&exception["stacktrace"]["frames"]) {
         let [function, module, file] =
-            ["function", "module", "filename"].map(|key| text(&frame[key]));
+            ["function", "module", "filename"].map(|key| to_text(&frame[key]));
         let [line, column] = ["lineno", "colno"].map(|key| frame[key].as_u64().unwrap_or(0));
         let bar = if module.is_empty() { "" } else { "|" };
         trace += &format!("\n  at {function} ({module}{bar}{file}:{line}:{column})");
@@ -178,12 +183,12 @@ fn stack_trace(exception: &Json) -> String {
     trace
 }
 
-pub(super) fn elements(list: &Json) -> &[Json] {
+pub(super) fn array_elements(list: &Json) -> &[Json] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// A string unchanged, null as the empty string, and other values as JSON.
-pub(super) fn text(value: &Json) -> String {
+pub(super) fn to_text(value: &Json) -> String {
     match value {
         Json::Null => String::new(),
         Json::String(text) => text.clone(),

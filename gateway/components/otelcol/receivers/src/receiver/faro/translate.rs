@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use support::clock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::line::{LineFields, elements, text};
+use super::line::{LineFields, array_elements, to_text};
 
 const KINDS: [&str; 4] = ["log", "exception", "measurement", "event"];
 
@@ -27,8 +27,8 @@ pub(super) fn request(
     match signal {
         _ if !payload.is_object() => Err(FormatError::new("a Faro payload must be a JSON object")),
         Signal::Traces if payload["traces"].is_null() => Ok(Translated::default()),
-        Signal::Traces => traces(&payload, budget),
-        _ => logs(&payload, budget),
+        Signal::Traces => translate_traces(&payload, budget),
+        _ => translate_logs(&payload, budget),
     }
 }
 
@@ -41,7 +41,7 @@ fn ensure_fits(bytes: usize, budget: &Budget) -> Result<(), FormatError> {
 }
 
 /// The resource attributes of the application.
-fn application(payload: &Json) -> Vec<(&'static str, String)> {
+fn application_attributes(payload: &Json) -> Vec<(&'static str, String)> {
     let keys = [
         ("service.name", "name"),
         ("service.version", "version"),
@@ -51,17 +51,18 @@ fn application(payload: &Json) -> Vec<(&'static str, String)> {
         ("deployment.environment.name", "environment"),
         ("app_bundle_id", "bundleId"),
     ];
-    let attributes = keys.map(|(attribute, key)| (attribute, text(&payload["meta"]["app"][key])));
+    let attributes =
+        keys.map(|(attribute, key)| (attribute, to_text(&payload["meta"]["app"][key])));
     attributes
         .into_iter()
         .filter(|(_, value)| !value.is_empty())
         .collect()
 }
 
-fn traces(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
+fn translate_traces(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
     let json = payload["traces"].to_string();
     let mut translated = protos::json::translate(Signal::Traces, json.as_bytes(), budget)?;
-    let attributes = application(payload);
+    let attributes = application_attributes(payload);
     let added: usize = attributes
         .iter()
         .map(|(key, value)| key.len() + value.len())
@@ -83,17 +84,23 @@ fn traces(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
     Ok(translated)
 }
 
-fn logs(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
+fn translate_logs(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
     let meta = LineFields::of_meta(&payload["meta"]);
-    let (mut translated, mut scope) = (Translated::default(), Vec::new());
+    let mut translated = Translated::default();
+    let mut scope = Vec::new();
+
     for kind in KINDS {
         let items = &payload[format!("{kind}s")];
         if !items.is_array() && !items.is_null() {
             return Err(FormatError::new(format!("{kind}s must be a JSON array")));
         }
-        for item in elements(items) {
+        for item in array_elements(items) {
             if item.is_object() {
-                write::bytes(&mut scope, 2, &record(kind, item, &meta).encode_to_vec());
+                write::bytes(
+                    &mut scope,
+                    2,
+                    &log_record(kind, item, &meta).encode_to_vec(),
+                );
                 // The records are copied into the resource and then into the request.
                 ensure_fits(3 * scope.len(), budget)?;
             } else {
@@ -104,8 +111,9 @@ fn logs(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
             }
         }
     }
+
     let resource = Resource {
-        attributes: application(payload)
+        attributes: application_attributes(payload)
             .into_iter()
             .map(|(key, value)| string_attribute(key, value))
             .collect(),
@@ -118,16 +126,16 @@ fn logs(payload: &Json, budget: &Budget) -> Result<Translated, FormatError> {
     Ok(translated)
 }
 
-fn record(kind: &str, item: &Json, meta: &LineFields) -> LogRecord {
+fn log_record(kind: &str, item: &Json, meta: &LineFields) -> LogRecord {
     let id = |key: &str, length: usize| {
-        let id = HEXLOWER_PERMISSIVE.decode(text(&item["trace"][key]).as_bytes());
+        let id = HEXLOWER_PERMISSIVE.decode(to_text(&item["trace"][key]).as_bytes());
         id.ok().filter(|id| id.len() == length).unwrap_or_default()
     };
     let mut attributes = vec![string_attribute("kind", kind)];
     if kind == "exception" {
         attributes.push(string_attribute(
             "hash",
-            xxh3_64(text(&item["value"]).as_bytes()).to_string(),
+            xxh3_64(to_text(&item["value"]).as_bytes()).to_string(),
         ));
     }
     LogRecord {

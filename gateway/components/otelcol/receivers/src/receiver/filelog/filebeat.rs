@@ -138,7 +138,7 @@ impl FilebeatBlock {
 }
 
 /// Replaces the dots in label names, which Elasticsearch would read as nesting.
-fn dedot(labels: &Value) -> Value {
+fn dedot_labels(labels: &Value) -> Value {
     let labels = labels.as_object().into_iter().flatten();
     labels
         .map(|(name, value)| (name.replace('.', "_"), value.clone()))
@@ -168,10 +168,10 @@ fn without_empty(value: Value) -> Value {
     }
 }
 
-fn text(value: &Value) -> &str {
+fn as_text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn elements(value: &Value) -> impl Iterator<Item = &Value> {
+fn array_elements(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }

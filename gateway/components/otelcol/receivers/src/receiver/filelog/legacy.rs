@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 pub(super) const FINGERPRINT_BYTES: usize = 1024;
 
 /// Returns Filebeat's fingerprint of a file that is long enough.
-pub(super) fn fingerprint(file: &File) -> Option<String> {
+pub(super) fn file_fingerprint(file: &File) -> Option<String> {
     let mut head = [0; FINGERPRINT_BYTES];
     file.read_exact_at(&mut head, 0).ok()?;
     Some(HEXLOWER.encode(&Sha256::digest(head)))
@@ -107,10 +107,11 @@ impl LegacyPositionsBlock {
         let context = format!("failed to import legacy_positions from {path}");
         match self.format {
             LegacyFormat::Filebeat => {
-                filebeat::read(path.as_ref(), &self.input_id, &mut positions).context(context)?
+                filebeat::read_registry(path.as_ref(), &self.input_id, &mut positions)
+                    .context(context)?
             }
             LegacyFormat::Fluentd => {
-                fluentd::read(path.as_ref(), &mut positions).context(context)?
+                fluentd::read_positions(path.as_ref(), &mut positions).context(context)?
             }
         }
         positions.find_rotated(is_included);
@@ -146,7 +147,7 @@ impl LegacyPositions {
         }
         let file = File::open(path).ok()?;
         let metadata = file.metadata().ok()?;
-        let mut identities = Vec::from_iter(fingerprint(&file).map(FileIdentity::Fingerprint));
+        let mut identities = Vec::from_iter(file_fingerprint(&file).map(FileIdentity::Fingerprint));
         if metadata.created().ok() <= self.saved {
             identities.extend([
                 FileIdentity::InodeOnDevice(metadata.ino(), metadata.dev()),

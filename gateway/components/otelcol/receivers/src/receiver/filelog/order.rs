@@ -130,13 +130,14 @@ impl OrderingCriteria {
             .flatten()
             .map(group_name)
             .collect();
+
         let sorts = self.sort_by.iter().map(|sort| {
             let key = sort.regex_key.clone();
             let is_known = names.contains(&key.as_str()) || sort.sort_type == SortType::Modified;
             if !is_known {
                 return Err(OrderError::UnknownGroup(key));
             }
-            let made = match sort.sort_type {
+            let rule = match sort.sort_type {
                 SortType::Numeric => SortRule::Numeric(key),
                 SortType::Lexicographic => SortRule::Lexicographic(key),
                 SortType::Modified => SortRule::Modified,
@@ -146,8 +147,9 @@ impl OrderingCriteria {
                     SortRule::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
                 }
             };
-            Ok((made, sort.ascending))
+            Ok((rule, sort.ascending))
         });
+
         let group = match self.group_by.as_str() {
             "" => None,
             name if names.contains(&name) => Some(FileGroup::Named(name.to_owned())),
@@ -232,7 +234,7 @@ mod tests {
 
     use super::*;
 
-    fn choose(text: &str, paths: &[&str]) -> Vec<String> {
+    fn choose_files(text: &str, paths: &[&str]) -> Vec<String> {
         let order = decode::<OrderingCriteria>(text).unwrap().order().unwrap();
         order.choose(paths.iter().map(|path| (*path).to_owned()).collect())
     }
@@ -249,20 +251,20 @@ mod tests {
         let newest =
             "sort_by {\nsort_type = \"timestamp\"\nregex_key = \"day\"\nlayout = \"%Y%m%d\"\n}";
         assert_eq!(
-            choose(&format!("{regex}\n{newest}"), &paths),
+            choose_files(&format!("{regex}\n{newest}"), &paths),
             ["/a_20260103_2.log"]
         );
         for group in ["app", "^/([a-z])_"] {
             let text = format!("{regex}\ngroup_by = {group:?}\n{newest}");
             assert_eq!(
-                choose(&text, &paths),
+                choose_files(&text, &paths),
                 ["/a_20260103_2.log", "/b_20260102_9.log"]
             );
         }
         let first = "sort_by {\nsort_type = \"numeric\"\nregex_key = \"n\"\nascending = true\n}";
         let text = format!("{regex}\ntop_n = 2\n{first}");
         assert_eq!(
-            choose(&text, &paths),
+            choose_files(&text, &paths),
             ["/a_20260101_1.log", "/a_20260103_2.log"]
         );
     }

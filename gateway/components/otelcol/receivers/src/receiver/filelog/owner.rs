@@ -42,7 +42,7 @@ pub(super) struct FileAttributes {
 
 impl FileAttributes {
     /// Returns the attributes for all records of a file. This performs blocking I/O.
-    pub(super) fn of(self, path: &str) -> Map<String, Value> {
+    pub(super) fn for_path(self, path: &str) -> Map<String, Value> {
         let mut attributes = Map::new();
         let mut set = |name: &str, value: String| attributes.insert(name.to_owned(), value.into());
         let name = |path: &Path| {
@@ -51,12 +51,14 @@ impl FileAttributes {
                 .to_string_lossy()
                 .into_owned()
         };
+
         if self.include_file_name {
             set("log.file.name", name(Path::new(path)));
         }
         if self.include_file_path {
             set(FILE_PATH, path.to_owned());
         }
+
         let resolves = self.include_file_name_resolved || self.include_file_path_resolved;
         if resolves && let Ok(resolved) = fs::canonicalize(path) {
             if self.include_file_name_resolved {
@@ -69,21 +71,25 @@ impl FileAttributes {
                 );
             }
         }
-        let asks = self.include_file_owner_name
+
+        let needs_metadata = self.include_file_owner_name
             || self.include_file_owner_group_name
             || self.include_file_permissions;
-        if asks && let Ok(about) = fs::metadata(path) {
+        if needs_metadata && let Ok(metadata) = fs::metadata(path) {
             if self.include_file_owner_name {
-                set("log.file.owner.name", named("/etc/passwd", about.uid()));
+                set(
+                    "log.file.owner.name",
+                    lookup_name("/etc/passwd", metadata.uid()),
+                );
             }
             if self.include_file_owner_group_name {
                 set(
                     "log.file.owner.group.name",
-                    named("/etc/group", about.gid()),
+                    lookup_name("/etc/group", metadata.gid()),
                 );
             }
             if self.include_file_permissions {
-                let permissions = about.permissions().mode() & 0o777;
+                let permissions = metadata.permissions().mode() & 0o777;
                 set("log.file.permissions", format!("{permissions:03o}"));
             }
         }
@@ -92,7 +98,7 @@ impl FileAttributes {
 }
 
 /// Looks up an ID in `/etc/passwd` or `/etc/group`, and returns the ID itself if it has no name.
-fn named(table: &str, id: u32) -> String {
+fn lookup_name(table: &str, id: u32) -> String {
     let table = fs::read_to_string(table).unwrap_or_default();
     let id = id.to_string();
     let name = table.lines().find_map(|line| {

@@ -40,7 +40,7 @@ pub(super) struct PendingRecords {
     settings: Arc<FilelogSettings>,
     pipeline: OperatorPipeline,
     metadata: Option<FileMetadataSource>,
-    outlet: SourceOutput,
+    output: SourceOutput,
     position: TargetPosition<5>,
     component: Arc<str>,
     failures: Arc<RateLimitedLog>,
@@ -83,7 +83,7 @@ impl PendingRecords {
             is_header: settings.header.is_some(),
             is_truncating: false,
             settings,
-            outlet: files.outlet.clone(),
+            output: files.output.clone(),
             position,
             component: files.component.clone(),
             failures: files.failures.clone(),
@@ -99,7 +99,7 @@ impl PendingRecords {
             starts: VecDeque::new(),
             record: 0,
             bytes: 0,
-            charge: files.outlet.buffer_charge(),
+            charge: files.output.buffer_charge(),
             news: Instant::now(),
         }
     }
@@ -281,7 +281,7 @@ impl PendingRecords {
         let held_bytes = self.state.done_bytes();
         if entries.is_empty() {
             self.charge.set(held_bytes);
-            self.outlet.dropped(self.state.take_dropped());
+            self.output.dropped(self.state.take_dropped());
             return self.position.set(end);
         }
         let attached = AttachedState {
@@ -301,7 +301,7 @@ impl PendingRecords {
         let payload = payload(entries, &self.settings.scope);
         self.charge
             .set(held_bytes + payload.uncompressed_bytes() as usize);
-        let forwarded = self.outlet.forward(payload, attached).await;
+        let forwarded = self.output.forward(payload, attached).await;
         self.charge.set(held_bytes);
         forwarded.unwrap_or_else(PipelineRefused::skip);
     }
@@ -318,7 +318,7 @@ impl LineForwarder for PendingRecords {
     }
 
     fn prepare(&mut self) {
-        self.attributes = self.settings.about.of(&self.path);
+        self.attributes = self.settings.about.for_path(&self.path);
         self.initial_maps = None;
         if let Some(place) = FilePositions::at(&self.position) {
             self.catch_up(place);

@@ -11,7 +11,7 @@ fn defaults_match_alloy() {
     assert_eq!(arguments.poll_interval, Duration::from_millis(200));
     assert_eq!(arguments.force_flush_period, Duration::from_millis(500));
     assert_eq!(arguments.max_log_size.bytes(), 1 << 20);
-    let attributes = arguments.about.of("/no/such/app.log");
+    let attributes = arguments.about.for_path("/no/such/app.log");
     let expected = [("log.file.name".to_owned(), "app.log".into())];
     assert_eq!(attributes, expected.into_iter().collect());
 }
@@ -72,6 +72,7 @@ fn all_arguments_are_accepted() {
         }]
         output { }
     "#;
+
     assert_eq!(warnings::<Arguments>(text), Vec::<String>::new());
 }
 

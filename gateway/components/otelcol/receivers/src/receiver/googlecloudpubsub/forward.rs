@@ -103,7 +103,8 @@ impl MessageForwarder {
     }
 
     async fn admit(&self, message: &PubsubMessage) -> Result<(), Refusal> {
-        let (admission, tenant) = (&self.admission, Tenant::default());
+        let admission = &self.admission;
+        let tenant = Tenant::default();
         let Some(encoding) = MessageEncoding::detect(message, self.encoding) else {
             let why = "its attributes specify no known encoding; set encoding";
             return Err(admission.refuse(Signal::Logs, &tenant, Refusal::invalid(MALFORMED, why)));

@@ -34,8 +34,10 @@ pub(super) struct LoadBlock {
 pub(super) fn time_reader() -> ReadSubsystem {
     let mut previous: HashMap<String, [f64; 8]> = HashMap::new();
     Box::new(move |files, scrape| {
-        let (stat, resource) = (files.read("stat")?, scrape.resource(&[]));
+        let stat = files.read("stat")?;
+        let resource = scrape.resource(&[]);
         resource.record("system.cpu.logical.count", cpu_rows(&stat).count(), &[]);
+
         for row in cpu_rows(&stat) {
             let ticks: [f64; 8] = array::from_fn(|index| row.float(index + 1));
             let before = previous
@@ -59,6 +61,7 @@ pub(super) fn time_reader() -> ReadSubsystem {
                 );
             }
         }
+
         if resource.is_enabled("system.cpu.frequency")
             || resource.is_enabled("system.cpu.physical.count")
         {

@@ -50,8 +50,8 @@ impl NameFilter {
         exclude: Option<&NameListBlock>,
     ) -> Result<Self, PatternError> {
         Ok(Self {
-            include: compile(include)?,
-            exclude: compile(exclude)?,
+            include: compile_patterns(include)?,
+            exclude: compile_patterns(exclude)?,
         })
     }
 
@@ -61,7 +61,7 @@ impl NameFilter {
     }
 }
 
-fn compile(list: Option<&NameListBlock>) -> Result<Vec<Regex>, PatternError> {
+fn compile_patterns(list: Option<&NameListBlock>) -> Result<Vec<Regex>, PatternError> {
     let Some(list) = list else {
         return Ok(Vec::new());
     };

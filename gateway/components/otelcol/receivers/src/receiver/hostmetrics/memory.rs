@@ -4,9 +4,11 @@ use super::procfs::{Columns, HostFiles, ReadError};
 use crate::polling::scrape::Scrape;
 
 pub(super) fn read_memory(files: &HostFiles, scrape: &mut Scrape) -> Result<(), ReadError> {
-    let (memory, resource) = (files.counters("meminfo")?, scrape.resource(&[]));
+    let memory = files.counters("meminfo")?;
+    let resource = scrape.resource(&[]);
     resource.record_group("meminfo", &[], |key| memory.field(key));
-    let (total, reclaimable) = (memory.or_zero("MemTotal"), memory.or_zero("SReclaimable"));
+    let total = memory.or_zero("MemTotal");
+    let reclaimable = memory.or_zero("SReclaimable");
     for (state, bytes) in [
         ("used", total.saturating_sub(memory.or_zero("MemAvailable"))),
         ("free", memory.or_zero("MemFree")),
@@ -29,7 +31,8 @@ pub(super) fn read_memory(files: &HostFiles, scrape: &mut Scrape) -> Result<(), 
 }
 
 pub(super) fn read_paging(files: &HostFiles, scrape: &mut Scrape) -> Result<(), ReadError> {
-    let (vmstat, resource) = (files.counters("vmstat")?, scrape.resource(&[]));
+    let vmstat = files.counters("vmstat")?;
+    let resource = scrape.resource(&[]);
     resource.record_group("vmstat", &[], |key| vmstat.field(key));
     let major = vmstat.or_zero("pgmajfault");
     resource.record("system.paging.faults", major, &[("type", "major")]);
@@ -41,7 +44,8 @@ pub(super) fn read_paging(files: &HostFiles, scrape: &mut Scrape) -> Result<(), 
     // A kernel without swap support does not have the file.
     let swaps = files.read("swaps").unwrap_or_default();
     for row in swaps.lines().skip(1).map(Columns::new) {
-        let (size, used) = (row.float(2) * 1024.0, row.float(3) * 1024.0);
+        let size = row.float(2) * 1024.0;
+        let used = row.float(3) * 1024.0;
         for (state, bytes) in [("used", used), ("free", size - used)] {
             let attributes = [("device", row.text(0)), ("state", state)];
             resource.record("system.paging.usage", bytes, &attributes);

@@ -25,7 +25,7 @@ const TCP_STATES: [&str; 12] = [
     "CLOSING",
 ];
 
-pub(super) fn reader(filter: &FilterArguments) -> Result<ReadSubsystem, PatternError> {
+pub(super) fn interface_reader(filter: &FilterArguments) -> Result<ReadSubsystem, PatternError> {
     let filter = filter.compile()?;
     Ok(Box::new(move |files, scrape| {
         let resource = scrape.resource(&[]);
@@ -34,7 +34,8 @@ pub(super) fn reader(filter: &FilterArguments) -> Result<ReadSubsystem, PatternE
             .lines()
             .filter_map(|line| line.rsplit_once(':'))
         {
-            let (name, row) = (name.trim(), Columns::new(counters));
+            let name = name.trim();
+            let row = Columns::new(counters);
             if filter.keeps(name) {
                 resource.record_group("netdev", &[("device", name)], |key| row.field(key));
             }

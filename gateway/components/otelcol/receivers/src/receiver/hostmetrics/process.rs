@@ -57,7 +57,7 @@ struct HostTotals {
     previous: CpuTimes,
 }
 
-pub(super) fn reader(block: &ProcessBlock) -> Result<ReadSubsystem, PatternError> {
+pub(super) fn details_reader(block: &ProcessBlock) -> Result<ReadSubsystem, PatternError> {
     let mut reader = ProcessReader {
         filter: block.filter.compile()?,
         delay: block.scrape_process_delay,
@@ -102,6 +102,7 @@ impl ProcessReader {
         if !self.filter.keeps(name) || self.uptime - start < self.delay.as_secs_f64() {
             return None;
         }
+
         let status = files.counters(&format!("{pid}/status")).ok()?;
         let owner = status.get("Uid").and_then(|uid| totals.users.get(&uid));
         let resource = scrape.resource(&[
@@ -121,6 +122,7 @@ impl ProcessReader {
         resource.start_time = files
             .boot_time()
             .map(|boot| boot.saturating_add((start * 1e9) as u64));
+
         resource.record("process.uptime", self.uptime - start, &[]);
         resource.record(
             "process.memory.utilization",
@@ -129,11 +131,10 @@ impl ProcessReader {
         );
         resource.record_group("status", &[], |key| Some(status.or_zero(key).into()));
         resource.record_group("stat", &[], |key| stat.field(key));
+
         for (state, column) in CPU_TICKS {
-            let (key, seconds) = (
-                (pid, stat.float(START_TICKS) as u64, state),
-                stat.float(column) / TICKS_PER_SECOND,
-            );
+            let key = (pid, stat.float(START_TICKS) as u64, state);
+            let seconds = stat.float(column) / TICKS_PER_SECOND;
             resource.record("process.cpu.time", seconds, &[("state", state)]);
             if let Some(before) = totals.previous.get(&key) {
                 resource.record(

@@ -82,7 +82,9 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
         block.include_mount_points.as_ref(),
         block.exclude_mount_points.as_ref(),
     )?;
-    let (includes_virtual, pending) = (block.include_virtual_filesystems, PendingMounts::default());
+    let includes_virtual = block.include_virtual_filesystems;
+    let pending = PendingMounts::default();
+
     Ok(Box::new(move |files, scrape| {
         let known = files.read("filesystems")?;
         // The kernel marks ZFS as `nodev` although it is on disks.
@@ -92,6 +94,7 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
             .map(str::trim)
             .chain(["zfs"])
             .collect();
+
         let path = files.paths.proc.join("1/mountinfo");
         let all = mounts(&files.paths).map_err(|source| ReadError { path, source })?;
         // A later mount hides an earlier one at the same path.
@@ -105,6 +108,7 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
                 && types.keeps(&mount.kind)
                 && points.keeps(&mount.point)
         });
+
         let sizes = pending.sizes(selected, MOUNT_TIMEOUT.min(scrape.timeout / 2));
         let mut resource = ScrapedResource::new(&scrape.catalog, &[]);
         for (mount, size) in sizes {
@@ -130,6 +134,7 @@ fn record_mount(
         Err(StatError::Os(errno)) if errno.kind() == ErrorKind::NotFound => return Ok(()),
         size => size?,
     };
+
     let identity = [
         ("device", mount.device.as_str()),
         ("mode", if mount.is_read_only { "ro" } else { "rw" }),
@@ -142,7 +147,9 @@ fn record_mount(
             .chain([("state", state)])
             .collect::<Vec<_>>()
     };
-    let (used, free) = (size.f_blocks.saturating_sub(size.f_bfree), size.f_bavail);
+
+    let used = size.f_blocks.saturating_sub(size.f_bfree);
+    let free = size.f_bavail;
     for (state, blocks) in [
         ("used", used),
         ("free", free),
@@ -160,6 +167,7 @@ fn record_mount(
     ] {
         resource.record("system.filesystem.inodes.usage", inodes, &in_state(state));
     }
+
     resource.record(
         "system.filesystem.utilization",
         used as f64 / (used as f64 + free as f64),

@@ -3,7 +3,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::polling::testing::{assert_lines, build, print, scrape_once};
+use crate::polling::testing::{assert_lines, build_scraper, format_scrape, scrape_once};
 
 const FILES: &[(&str, &str)] = &[
     ("etc/passwd", "shop:x:1000:1000::/:/bin/sh\n"),
@@ -44,7 +44,7 @@ const FILES: &[(&str, &str)] = &[
     ("proc/7/status", "Uid:\t1000\t1000\nVmRSS:\t2 kB\n"),
 ];
 
-fn host(blocks: &str) -> (TempDir, String) {
+fn fake_host(blocks: &str) -> (TempDir, String) {
     let root = tempfile::tempdir().unwrap();
     for (name, text) in FILES {
         let path = root.path().join(name);
@@ -57,7 +57,7 @@ fn host(blocks: &str) -> (TempDir, String) {
 
 #[tokio::test]
 async fn every_scraper_reads_its_files() {
-    let (_root, body) = host(
+    let (_root, body) = fake_host(
         r#"cpu { }
         disk {
             exclude { names = ["skipped", "sd"] }
@@ -71,6 +71,7 @@ async fn every_scraper_reads_its_files() {
         processes { }
         system { }"#,
     );
+
     let printed = scrape_once::<HostScraper>(&body).await.unwrap();
     assert_lines(
         &printed,
@@ -102,20 +103,23 @@ async fn every_scraper_reads_its_files() {
 
 #[tokio::test]
 async fn utilization_starts_with_the_second_scrape() {
-    let (root, body) = host("metrics = {\"system.cpu.utilization\" = true}\ncpu { }");
-    let (scraper, mut first) = build::<HostScraper>(&body).unwrap();
+    let (root, body) = fake_host("metrics = {\"system.cpu.utilization\" = true}\ncpu { }");
+    let (scraper, mut first) = build_scraper::<HostScraper>(&body).unwrap();
     let mut second = Scrape::new(first.catalog.clone(), first.timeout);
     scraper.scrape(&mut (), &mut first).await.unwrap();
     assert_eq!(first.resources[0].start_time, Some(1_000_000_000_000));
-    assert!(!print(first).contains("utilization"));
+    assert!(!format_scrape(first).contains("utilization"));
     fs::write(root.path().join("proc/stat"), "cpu0 125 0 50 875\n").unwrap();
     scraper.scrape(&mut (), &mut second).await.unwrap();
-    assert_lines(&print(second), &["utilization{cpu=cpu0,state=user} 0.25"]);
+    assert_lines(
+        &format_scrape(second),
+        &["utilization{cpu=cpu0,state=user} 0.25"],
+    );
 }
 
 #[tokio::test]
 async fn failed_scraper_does_not_affect_the_others() {
-    let (root, body) = host("memory { }\nsystem { }");
+    let (root, body) = fake_host("memory { }\nsystem { }");
     fs::remove_file(root.path().join("proc/meminfo")).unwrap();
     let printed = scrape_once::<HostScraper>(&body).await.unwrap();
     assert_lines(

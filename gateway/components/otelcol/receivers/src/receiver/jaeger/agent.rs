@@ -75,17 +75,19 @@ impl UdpAgentServer {
         endpoint: &str,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let place = ListenAddress::Udp(endpoint.to_owned());
-        let listener = ctx.services().listeners().open(&place).await?;
+        let address = ListenAddress::Udp(endpoint.to_owned());
+        let listener = ctx.services().listeners().open(&address).await?;
         let Some(socket) = listener.datagrams() else {
             return Err(format!("{endpoint} is not a UDP endpoint").into());
         };
+
         let mut buffer = vec![0; usize::from(u16::MAX)];
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 ready = socket.readable() => ready.map_err(|error| error.to_string())?,
             }
+
             // Concatenated OTLP requests are a valid request.
             let mut spans = Vec::new();
             while spans.len() < BATCH_BYTES

@@ -33,7 +33,7 @@ impl Component {
             self.arguments
                 .output
                 .outputs(&self.ctx)
-                .of(Signal::Logs)
+                .for_signal(Signal::Logs)
                 .clone(),
         );
         let component = &**self.ctx.id();

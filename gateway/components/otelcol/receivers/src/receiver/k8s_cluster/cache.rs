@@ -76,13 +76,15 @@ impl ClusterCache {
         namespaces: &[String],
         converter: &Arc<ObjectConverter>,
     ) -> Self {
-        let (mut kinds, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut kinds = Vec::new();
+        let mut tasks = JoinSet::new();
         let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect();
         let mut watched = NAMESPACED_KINDS.to_vec();
         if namespaces.is_empty() {
             namespaces.insert("");
             watched.extend(CLUSTER_KINDS);
         }
+
         for (kind, api, plural) in watched {
             for namespace in &namespaces {
                 let (state, receiver) = watch::channel(KindState::default());
@@ -143,7 +145,8 @@ impl KindWatcher {
     }
 
     async fn list_and_watch(&self) -> Result<Infallible, ApiError> {
-        let (mut by_uid, mut next) = (HashMap::new(), None);
+        let mut by_uid = HashMap::new();
+        let mut next = None;
         let mut version = loop {
             let page = self.collection.list(PAGE_SIZE, next).await?;
             for object in &page.objects {
@@ -157,11 +160,13 @@ impl KindWatcher {
                 break page.version;
             }
         };
+
         self.state.send_replace(KindState {
             by_uid,
             is_listed: true,
             error: None,
         });
+
         loop {
             let mut changes = self.collection.watch(&version).await?;
             while let Some(change) = changes.next().await {

@@ -77,7 +77,7 @@ impl NodeMetrics {
             node.text("/status/nodeInfo/kubeletVersion"),
         );
         let conditions = node.list("/status/conditions");
-        let status = |condition: &Value| tristate(condition.text("/status"), "True", "False");
+        let status = |condition: &Value| tristate_value(condition.text("/status"), "True", "False");
         for condition in conditions {
             resource.record(
                 "k8s.node.condition",
@@ -120,7 +120,7 @@ impl ObjectConverter {
             "node" => self.node_metrics.record(object, &mut resource),
             "namespace" => resource.record(
                 "k8s.namespace.phase",
-                tristate(object.text("/status/phase"), "Active", "Terminating"),
+                tristate_value(object.text("/status/phase"), "Active", "Terminating"),
                 &[],
             ),
             "cronjob" => resource.record(
@@ -205,7 +205,7 @@ fn record_quota(quota: &Value, resource: &mut ScrapedResource) {
     }
 }
 
-fn tristate(value: &str, one: &str, zero: &str) -> i64 {
+fn tristate_value(value: &str, one: &str, zero: &str) -> i64 {
     [zero, one]
         .iter()
         .position(|known| *known == value)

@@ -46,6 +46,7 @@ pub(super) fn to_record(event: &Value) -> (Resource, LogRecord) {
     if let Some(count) = event["count"].as_i64().filter(|count| *count != 0) {
         attributes.push(int_attribute("k8s.event.count", count));
     }
+
     let kind = event.text("/type");
     let (severity, severity_text) = match kind.to_ascii_lowercase().as_str() {
         "normal" => (SeverityNumber::Info, kind),
@@ -57,6 +58,7 @@ pub(super) fn to_record(event: &Value) -> (Resource, LogRecord) {
     let time = ["/eventTime", "/lastTimestamp", "/firstTimestamp"]
         .into_iter()
         .find_map(|pointer| clock::of_rfc3339(event.text(pointer)));
+
     let record = LogRecord {
         time_unix_nano: time.unwrap_or_default(),
         observed_time_unix_nano: clock::nanoseconds(),

@@ -53,7 +53,8 @@ impl ObjectReader {
         loop {
             let Err(error) = self.read(&mut version).await;
             if error.has_status(StatusCode::GONE) && version.take().is_some() {
-                let (component, resource) = (&**self.shared.ctx.id(), self.block.name.as_str());
+                let component = &**self.shared.ctx.id();
+                let resource = self.block.name.as_str();
                 tracing::warn!(
                     component,
                     resource,
@@ -88,7 +89,8 @@ impl ObjectReader {
     }
 
     async fn read(&self, version: &mut Option<String>) -> Result<Infallible, ApiError> {
-        let (client, block) = (&self.shared.client, &self.block);
+        let client = &self.shared.client;
+        let block = &self.block;
         let api = discover_api(client, &block.group, &block.name).await?;
         let mut collection = ObjectCollection::new(client, &api, &self.namespace, &block.name);
         collection.label_selector.clone_from(&block.label_selector);
@@ -154,6 +156,7 @@ impl ObjectReader {
             .await?
             .ready_chunks(PAGE_SIZE as usize);
         self.report(None);
+
         while let Some(chunk) = chunks.next().await {
             let mut records = ObjectRecords::default();
             let result = chunk
@@ -177,6 +180,7 @@ impl ObjectReader {
                     }
                     Ok(())
                 });
+
             self.forward(records, Some(version.as_str())).await;
             result?;
         }

@@ -15,7 +15,7 @@ use support::clock;
 
 use crate::polling::{
     json::JsonFields,
-    otlp::{attribute, scope, string_attribute},
+    otlp::{named_scope, optional_attribute, string_attribute},
 };
 
 /// Deeper values become JSON strings. Each level is three protobuf messages, and decoders stop at
@@ -76,7 +76,7 @@ impl ObjectRecords {
         let resource_logs = vec![ResourceLogs {
             resource: Some(resource),
             scope_logs: vec![ScopeLogs {
-                scope: Some(scope(receiver)),
+                scope: Some(named_scope(receiver)),
                 log_records: vec![record],
                 ..ScopeLogs::default()
             }],
@@ -119,7 +119,7 @@ fn to_otlp(value: Value, depth: usize) -> Option<OtlpValue> {
         Value::Object(fields) => {
             let values = fields
                 .into_iter()
-                .map(|(key, value)| attribute(&key, to_otlp(value, depth + 1)));
+                .map(|(key, value)| optional_attribute(&key, to_otlp(value, depth + 1)));
             OtlpValue::KvlistValue(KeyValueList {
                 values: values.collect(),
             })

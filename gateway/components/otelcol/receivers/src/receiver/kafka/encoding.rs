@@ -58,6 +58,7 @@ impl RecordEncoding {
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, EncodingError> {
         let text = name.strip_prefix("text_");
         let charset = text.and_then(|label| Charset::for_label(label.as_bytes()));
+
         Ok(match (signal, name) {
             (_, "" | "otlp_proto") => Self::Protobuf,
             (_, "otlp_json") => Self::Json,
@@ -121,7 +122,8 @@ impl RecordEncoding {
             Self::Json => return Ok(json::translate(signal, value, budget)?),
             Self::Jaeger => {
                 // The record is one span with its own process. Wrap it in the batch of a request.
-                let (mut batch, mut request) = (Vec::new(), Vec::new());
+                let mut batch = Vec::new();
+                let mut request = Vec::new();
                 write::bytes(&mut batch, 1, value);
                 write::bytes(&mut request, 1, &batch);
                 from_proto(&request, budget)?
@@ -133,22 +135,22 @@ impl RecordEncoding {
                 };
                 return zipkin::translate(format, value, options, budget);
             }
-            Self::Raw => record(Some(Value::BytesValue(value.to_vec())), time),
+            Self::Raw => log_request(Some(Value::BytesValue(value.to_vec())), time),
             Self::Text(charset) => {
                 let (text, _, _) = charset.decode(value);
-                record(Some(Value::StringValue(text.into_owned())), time)
+                log_request(Some(Value::StringValue(text.into_owned())), time)
             }
             Self::Body => {
                 let body = serde_json::from_str::<Json>(&protos::lenient::repair_json(value));
                 let body = body.map_err(|error| FormatError::new(error.to_string()))?;
-                record(any(body), time)
+                log_request(to_otlp_value(body), time)
             }
         }))
     }
 }
 
 /// Builds a request with one log record.
-fn record(body: Option<Value>, time: i64) -> Vec<u8> {
+fn log_request(body: Option<Value>, time: i64) -> Vec<u8> {
     let record = LogRecord {
         time_unix_nano: u64::try_from(time).unwrap_or_default(),
         observed_time_unix_nano: clock::nanoseconds(),
@@ -168,7 +170,7 @@ fn record(body: Option<Value>, time: i64) -> Vec<u8> {
 }
 
 /// Converts JSON to an OTLP value. Returns `None` for `null`.
-fn any(json: Json) -> Option<Value> {
+fn to_otlp_value(json: Json) -> Option<Value> {
     Some(match json {
         Json::Null => return None,
         Json::Bool(value) => Value::BoolValue(value),
@@ -179,14 +181,18 @@ fn any(json: Json) -> Option<Value> {
         Json::String(text) => Value::StringValue(text),
         Json::Array(values) => {
             let values = values.into_iter();
-            let values = values.map(|value| AnyValue { value: any(value) });
+            let values = values.map(|value| AnyValue {
+                value: to_otlp_value(value),
+            });
             let values = values.collect();
             Value::ArrayValue(ArrayValue { values })
         }
         Json::Object(members) => {
             let values = members.into_iter().map(|(key, value)| KeyValue {
                 key,
-                value: Some(AnyValue { value: any(value) }),
+                value: Some(AnyValue {
+                    value: to_otlp_value(value),
+                }),
                 ..KeyValue::default()
             });
             let values = values.collect();
@@ -199,7 +205,7 @@ fn any(json: Json) -> Option<Value> {
 mod tests {
     use super::*;
 
-    fn read(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
+    fn decode_record(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
         let share = RequestReservation::new(engine::batch::MemoryBudget::new(1 << 20));
         let named = RecordEncoding::named(signal, encoding).map_err(|error| error.to_string())?;
         let request = named.request(signal, value, 7, share);
@@ -225,20 +231,22 @@ mod tests {
                 r#""body":{"kvlistValue":{"values":[{"key":"a","value":{"arrayValue":{"values":[{"intValue":"1"},{"doubleValue":2.5},{}]}}}]}}"#,
             ),
         ] {
-            let json = read(Signal::Logs, encoding, value).unwrap();
+            let json = decode_record(Signal::Logs, encoding, value).unwrap();
             let body = body.replace("\\u{30c6}", "\u{30c6}");
             assert!(json.contains(&body), "{encoding}: {json}");
             assert!(json.contains(r#""timeUnixNano":"7""#), "{json}");
         }
+
         let zipkin = br#"[{"traceId": "0000000000000001", "id": "0000000000000002", "name": "a"}]"#;
-        assert!(read(Signal::Traces, "zipkin_json", zipkin).is_ok());
+        assert!(decode_record(Signal::Traces, "zipkin_json", zipkin).is_ok());
+
         // A span with IDs, a name, and a process with a service name.
         let mut span = Vec::new();
         write::bytes(&mut span, 1, &[1; 16]);
         write::bytes(&mut span, 2, &[2; 8]);
         write::bytes(&mut span, 3, b"get");
         write::bytes(&mut span, 10, b"\x0a\x04shop");
-        let json = read(Signal::Traces, "jaeger_proto", &span).unwrap();
+        let json = decode_record(Signal::Traces, "jaeger_proto", &span).unwrap();
         assert!(json.contains(r#""stringValue":"shop""#), "{json}");
     }
 
@@ -253,7 +261,10 @@ mod tests {
             (Signal::Metrics, "text", b"a"),
             (Signal::Logs, "text_none", b"a"),
         ] {
-            assert!(read(signal, encoding, value).is_err(), "{encoding}");
+            assert!(
+                decode_record(signal, encoding, value).is_err(),
+                "{encoding}"
+            );
         }
     }
 }

@@ -12,7 +12,7 @@ use kafka::{PartitionId, consumer::ConsumedRecord};
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
 
 /// Returns a record's headers and position as metadata.
-pub(super) fn metadata(partition: &PartitionId, record: &ConsumedRecord) -> RequestMetadata {
+pub(super) fn record_metadata(partition: &PartitionId, record: &ConsumedRecord) -> RequestMetadata {
     // Kafka allows any header name, so a producer could otherwise forge the position, or a login
     // (`:auth.username`).
     let is_reserved = |name: &str| {
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    fn record(offset: i64, headers: &[(&str, &'static str)]) -> ConsumedRecord {
+    fn consumed_record(offset: i64, headers: &[(&str, &'static str)]) -> ConsumedRecord {
         let headers = headers.iter();
         ConsumedRecord {
             offset,
@@ -119,7 +119,7 @@ mod tests {
         }
     }
 
-    fn partition() -> PartitionId {
+    fn sample_partition() -> PartitionId {
         PartitionId {
             topic: "logs".into(),
             number: 3,
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn tenant_comes_from_the_configured_header() {
-        let record = record(0, &[("x-scope-orgid", "a"), ("team", "b/c"), ("", "d")]);
+        let record = consumed_record(0, &[("x-scope-orgid", "a"), ("team", "b/c"), ("", "d")]);
         assert_eq!(record_tenant(&record, "X-Scope-OrgID").as_str(), "a");
         assert_eq!(record_tenant(&record, "team"), Tenant::sanitize("b/c"));
         assert_eq!(
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn headers_cannot_forge_the_position_or_a_login() {
         let headers = [("Team", "a"), ("Kafka.Topic", "x"), (":auth.username", "x")];
-        let found = metadata(&partition(), &record(7, &headers));
+        let found = record_metadata(&sample_partition(), &consumed_record(7, &headers));
         let expected = [
             ("team", "a"),
             ("kafka.topic", "logs"),
@@ -175,7 +175,7 @@ mod tests {
             group.push(
                 request.as_bytes(),
                 1,
-                metadata(&partition(), &record(offset, &[])),
+                record_metadata(&sample_partition(), &consumed_record(offset, &[])),
             );
         }
         let batch = Batch {

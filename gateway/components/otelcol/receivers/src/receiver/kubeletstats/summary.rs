@@ -12,7 +12,12 @@ use crate::polling::{
     scrape::{Scrape, ScrapedResource},
 };
 
-pub(super) fn record(arguments: &Arguments, summary: &Value, pods: &Value, scrape: &mut Scrape) {
+pub(super) fn record_summary(
+    arguments: &Arguments,
+    summary: &Value,
+    pods: &Value,
+    scrape: &mut Scrape,
+) {
     if arguments.metric_groups.contains(&MetricGroup::Node) {
         let stats = &summary["node"];
         let resource = scrape.resource(&[("k8s.node.name", stats.text("/nodeName"))]);
@@ -39,12 +44,14 @@ pub(super) fn record(arguments: &Arguments, summary: &Value, pods: &Value, scrap
 }
 
 fn record_pod(arguments: &Arguments, stats: &Value, pod: &Value, scrape: &mut Scrape) {
-    let (groups, labels) = (&arguments.metric_groups, &arguments.extra_metadata_labels);
+    let groups = &arguments.metric_groups;
+    let labels = &arguments.extra_metadata_labels;
     let identity = [
         ("k8s.pod.uid", stats.text("/podRef/uid")),
         ("k8s.pod.name", stats.text("/podRef/name")),
         ("k8s.namespace.name", stats.text("/podRef/namespace")),
     ];
+
     if groups.contains(&MetricGroup::Pod) {
         let resource = scrape.resource(&identity);
         record_usage("k8s.pod", stats, resource);
@@ -56,9 +63,11 @@ fn record_pod(arguments: &Arguments, stats: &Value, pod: &Value, scrape: &mut Sc
         );
         record_utilization("k8s.pod", stats, pod.list("/spec/containers"), resource);
     }
+
     if groups.contains(&MetricGroup::Container) {
         for stats in stats.list("/containers") {
-            let (name, resource) = (stats.text("/name"), scrape.resource(&identity));
+            let name = stats.text("/name");
+            let resource = scrape.resource(&identity);
             resource.set("k8s.container.name", name);
             record_usage("container", stats, resource);
             for (specs, statuses) in [
@@ -80,9 +89,11 @@ fn record_pod(arguments: &Arguments, stats: &Value, pod: &Value, scrape: &mut Sc
             }
         }
     }
+
     if groups.contains(&MetricGroup::Volume) {
         for stats in stats.list("/volume") {
-            let (name, resource) = (stats.text("/name"), scrape.resource(&identity));
+            let name = stats.text("/name");
+            let resource = scrape.resource(&identity);
             resource.set("k8s.volume.name", name);
             resource.record_group("volume", &[], |key| stats.number(key));
             if labels.contains(&MetadataLabel::VolumeType) {

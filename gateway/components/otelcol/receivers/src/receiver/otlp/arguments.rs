@@ -115,17 +115,19 @@ impl Arguments {
     fn check(&self) -> Result<(), String> {
         match (&self.grpc, &self.http) {
             (None, None) => Err("a receiver needs a grpc or an http block".to_owned()),
-            (Some(grpc), Some(http)) if conflicts(&grpc.endpoint, &http.endpoint) => Err(format!(
-                "grpc and http cannot both listen on {:?}; change one of the endpoints",
-                grpc.endpoint
-            )),
+            (Some(grpc), Some(http)) if endpoints_conflict(&grpc.endpoint, &http.endpoint) => {
+                Err(format!(
+                    "grpc and http cannot both listen on {:?}; change one of the endpoints",
+                    grpc.endpoint
+                ))
+            }
             _ => Ok(()),
         }
     }
 }
 
 /// Whether two endpoints conflict. Port 0 never does, because the system picks a free port.
-fn conflicts(one: &str, other: &str) -> bool {
+fn endpoints_conflict(one: &str, other: &str) -> bool {
     one == other && !SocketAddr::from_str(one).is_ok_and(|address| address.port() == 0)
 }
 

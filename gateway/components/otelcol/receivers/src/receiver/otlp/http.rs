@@ -94,18 +94,20 @@ impl HttpService {
         if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return plain(StatusCode::NOT_FOUND, format!("{reason}\n"));
         }
-        let Some(form) = HttpEncoding::of(&head.headers) else {
+
+        let Some(encoding) = HttpEncoding::from_headers(&head.headers) else {
             let message = "content-type must be application/x-protobuf or application/json\n";
             return plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
         let codec = match self.ingest.codec(&head.headers) {
             Ok(codec) => codec,
-            Err(answer) => return *answer,
+            Err(response) => return *response,
         };
-        let read_as = match form {
+        let read_as = match encoding {
             HttpEncoding::Protobuf => admission::BodyFormat::Protobuf,
             HttpEncoding::Json => admission::BodyFormat::Json,
         };
+
         match self
             .ingest
             .ingest_request(signal, read_as, codec, head, body)
@@ -113,22 +115,22 @@ impl HttpService {
         {
             Ok(accepted) => {
                 let partial = partial_success(accepted);
-                let body = match form {
+                let body = match encoding {
                     HttpEncoding::Protobuf => partial.encode(),
                     HttpEncoding::Json => match signal.otlp() {
                         Some(signal) => partial.encode_json(signal).into(),
                         None => partial.encode_profiles_json().into(),
                     },
                 };
-                form.respond(StatusCode::OK, body)
+                encoding.respond(StatusCode::OK, body)
             }
-            Err(refusal) => self.refuse(form, &refusal),
+            Err(refusal) => self.refuse(encoding, &refusal),
         }
     }
 
     /// Converts a refusal to an OTLP/HTTP error response, whose body is a `Status` in the encoding
     /// of the request.
-    fn refuse(&self, form: HttpEncoding, refusal: &Refusal) -> HttpResponse {
+    fn refuse(&self, encoding: HttpEncoding, refusal: &Refusal) -> HttpResponse {
         let (http, code, delay) = match refusal.kind {
             RefusalKind::Unavailable { retry_after } => (
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -145,29 +147,31 @@ impl HttpService {
             RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, Code::Unauthenticated, None),
             RefusalKind::Denied => (StatusCode::FORBIDDEN, Code::PermissionDenied, None),
         };
+
         let mut status = Status::new(code as i32, shorten(&refusal.message));
         if let Some(delay) = delay {
             status = status.retry_after(delay);
         }
-        let mut answer = form.respond(
+
+        let mut response = encoding.respond(
             http,
-            match form {
+            match encoding {
                 HttpEncoding::Protobuf => status.encode(),
                 HttpEncoding::Json => status.encode_json().into(),
             },
         );
-        let headers = answer.headers_mut();
+        let headers = response.headers_mut();
         if let Some(delay) = delay {
             // Round up to whole seconds, and never send 0, which would invite an immediate retry.
             let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
             headers.insert(RETRY_AFTER, seconds.max(1).into());
         }
-        answer
+        response
     }
 }
 
 impl HttpEncoding {
-    fn of(headers: &HeaderMap) -> Option<Self> {
+    fn from_headers(headers: &HeaderMap) -> Option<Self> {
         match content_type(headers)?.as_str() {
             "application/x-protobuf" => Some(Self::Protobuf),
             "application/json" => Some(Self::Json),
@@ -180,9 +184,9 @@ impl HttpEncoding {
             Self::Protobuf => PROTOBUF,
             Self::Json => JSON,
         };
-        let mut answer = Response::new(Full::new(body));
-        *answer.status_mut() = status;
-        answer.headers_mut().insert(CONTENT_TYPE, content_type);
-        answer
+        let mut response = Response::new(Full::new(body));
+        *response.status_mut() = status;
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
+        response
     }
 }

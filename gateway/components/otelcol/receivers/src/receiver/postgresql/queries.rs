@@ -72,6 +72,7 @@ pub(super) fn for_server(major_version: u32) -> [StatisticsQuery; 4] {
             sync_time AS checkpoint_sync_time, write_time AS checkpoint_write_time
         FROM pg_stat_bgwriter, pg_stat_checkpointer"
     };
+
     [
         StatisticsQuery {
             group: "writer",

@@ -21,7 +21,7 @@ const ATTRIBUTES: u32 = 6;
 const STACKS: u32 = 7;
 
 /// Encodes one resource with one profile for each process.
-pub(super) fn encode(
+pub(super) fn encode_snapshot(
     snapshot: &ProfileSnapshot,
     times: Times,
     variables: &[String],
@@ -44,16 +44,16 @@ pub(super) fn encode(
     .encode_to_vec();
     let mut body = Vec::new();
     for process in &snapshot.profiles {
-        let profiles = envelope(&scope, &dictionary.profile(process, &locations, times));
-        let resource = resource(process, variables).encode_to_vec();
-        write::bytes(&mut body, 1, &envelope(&resource, &profiles));
+        let profiles = encode_envelope(&scope, &dictionary.profile(process, &locations, times));
+        let resource = process_resource(process, variables).encode_to_vec();
+        write::bytes(&mut body, 1, &encode_envelope(&resource, &profiles));
     }
     write::bytes(&mut body, 2, &dictionary.encoded);
     OtlpProfilesPayload::plain(snapshot.profiles.len() as u64, body.into())
 }
 
 /// Encodes `ResourceProfiles` or `ScopeProfiles` with one child.
-fn envelope(identity: &[u8], child: &[u8]) -> Vec<u8> {
+fn encode_envelope(identity: &[u8], child: &[u8]) -> Vec<u8> {
     let mut message = Vec::new();
     write::bytes(&mut message, 1, identity);
     write::bytes(&mut message, 2, child);
@@ -61,7 +61,7 @@ fn envelope(identity: &[u8], child: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes integers as the first fields of a message.
-fn integers(values: &[u64]) -> Vec<u8> {
+fn encode_integers(values: &[u64]) -> Vec<u8> {
     let mut message = Vec::new();
     for (number, value) in (1..).zip(values) {
         write::varint(&mut message, number, *value);
@@ -79,7 +79,7 @@ fn write_packed(message: &mut Vec<u8>, number: u32, values: impl IntoIterator<It
 }
 
 /// A process that has exited has no executable or environment.
-fn resource(process: &ProcessProfile, variables: &[String]) -> Resource {
+fn process_resource(process: &ProcessProfile, variables: &[String]) -> Resource {
     let pid = process.pid;
     let mut attributes = vec![int_attribute("process.pid", pid.into())];
     if let Some(container) = &process.container {
@@ -96,6 +96,7 @@ fn resource(process: &ProcessProfile, variables: &[String]) -> Resource {
             &name.to_string_lossy(),
         ));
     }
+
     if !variables.is_empty()
         && let Ok(environment) = fs::read(format!("/proc/{pid}/environ"))
     {
@@ -136,7 +137,8 @@ impl ProfileDictionary {
     }
 
     fn attribute(&mut self, key: &str, text: &str) -> u64 {
-        let (mut attribute, mut value) = (integers(&[self.string(key)]), Vec::new());
+        let mut attribute = encode_integers(&[self.string(key)]);
+        let mut value = Vec::new();
         write::bytes(&mut value, 1, text.as_bytes());
         write::bytes(&mut attribute, 2, &value);
         self.intern(ATTRIBUTES, attribute)
@@ -147,7 +149,7 @@ impl ProfileDictionary {
         let FrameOrigin::Binary(binary) = origin else {
             return 0;
         };
-        let mut mapping = integers(&[
+        let mut mapping = encode_integers(&[
             binary.start,
             binary.end,
             binary.offset,
@@ -163,16 +165,16 @@ impl ProfileDictionary {
     fn location(&mut self, frame: &StackFrame) -> u64 {
         const LINES: u32 = 3;
         const ATTRIBUTE_INDICES: u32 = 4;
-        let mut location = integers(&[self.mapping(&frame.origin), frame.address]);
+        let mut location = encode_integers(&[self.mapping(&frame.origin), frame.address]);
         if let Some(name) = &frame.function {
-            let function = integers(&[
+            let function = encode_integers(&[
                 self.string(&DemangleMode::Simplified.name(name)),
                 self.string(name),
             ]);
             write::bytes(
                 &mut location,
                 LINES,
-                &integers(&[self.intern(FUNCTIONS, function)]),
+                &encode_integers(&[self.intern(FUNCTIONS, function)]),
             );
         }
         let kind = if matches!(frame.origin, FrameOrigin::Kernel) {
@@ -197,12 +199,14 @@ impl ProfileDictionary {
         const PERIOD: u32 = 6;
         const SAMPLE_ATTRIBUTES: u32 = 2;
         const SAMPLE_VALUES: u32 = 4;
+
         let mut profile = Vec::new();
         write::bytes(
             &mut profile,
             SAMPLE_TYPE,
-            &integers(&[self.string("samples"), self.string("count")]),
+            &encode_integers(&[self.string("samples"), self.string("count")]),
         );
+
         for trace in &process.stacks {
             let mut stack = Vec::new();
             write_packed(
@@ -210,7 +214,7 @@ impl ProfileDictionary {
                 1,
                 trace.frames.iter().map(|frame| locations[*frame as usize]),
             );
-            let mut sample = integers(&[self.intern(STACKS, stack)]);
+            let mut sample = encode_integers(&[self.intern(STACKS, stack)]);
             if let Some(thread) = &trace.thread {
                 write_packed(
                     &mut sample,
@@ -221,12 +225,13 @@ impl ProfileDictionary {
             write_packed(&mut sample, SAMPLE_VALUES, [trace.samples]);
             write::bytes(&mut profile, SAMPLES, &sample);
         }
+
         write::fixed64(&mut profile, TIME, times.taken);
         write::varint(&mut profile, DURATION, times.duration);
         write::bytes(
             &mut profile,
             PERIOD_TYPE,
-            &integers(&[self.string("cpu"), self.string("nanoseconds")]),
+            &encode_integers(&[self.string("cpu"), self.string("nanoseconds")]),
         );
         write::varint(&mut profile, PERIOD, times.period);
         profile
@@ -260,10 +265,12 @@ mod tests {
             lost: 0,
             outside: 0,
         };
-        let body = encode(&snapshot, Times::default(), &["PATH".to_owned()]).body;
+
+        let body = encode_snapshot(&snapshot, Times::default(), &["PATH".to_owned()]).body;
         protos::profiles::check(&body, &protos::Budget::UNLIMITED).unwrap();
         let json = protos::json::profiles_from_protobuf(&body).unwrap();
         assert_eq!(json.matches("process.environment_variable.").count(), 1);
+
         let request: Value = serde_json::from_str(&json).unwrap();
         let entry = |table: &str, index: &Value| {
             request["dictionary"][table][index.as_u64().unwrap() as usize].clone()

@@ -68,6 +68,7 @@ pub(super) fn requests(pod: &DynamicObject, arguments: &Arguments) -> Vec<Receiv
             );
         }
     }
+
     // Newer type names separate words with underscores.
     requests.retain(|request| {
         !arguments
@@ -99,7 +100,8 @@ impl AnnotatedContainer<'_> {
     }
 
     fn variables(&self) -> Strings {
-        let (metadata, ip) = (&self.pod.metadata, self.pod.data.text("/status/podIP"));
+        let metadata = &self.pod.metadata;
+        let ip = self.pod.data.text("/status/podIP");
         let fixed = [
             (
                 "pod.namespace",
@@ -135,7 +137,7 @@ impl AnnotatedContainer<'_> {
             .join("_");
         request
             .attributes
-            .extend(select(variables, CONTAINER_ATTRIBUTES));
+            .extend(select_attributes(variables, CONTAINER_ATTRIBUTES));
         // `filelog` evaluates expressions in attributes, and Kubernetes accepts any string as an image.
         request
             .attributes
@@ -148,7 +150,8 @@ impl AnnotatedContainer<'_> {
     fn metrics(&self, port: &Value) -> Option<ReceiverRequest> {
         let number = u16::try_from(port["containerPort"].as_u64()?).ok()?;
         let ip: IpAddr = self.pod.data.text("/status/podIP").parse().ok()?;
-        let (scope, endpoint) = (number.to_string(), SocketAddr::new(ip, number).to_string());
+        let scope = number.to_string();
+        let endpoint = SocketAddr::new(ip, number).to_string();
         let mut request = self.request(
             "metrics",
             &scope,
@@ -176,7 +179,7 @@ impl AnnotatedContainer<'_> {
             log_key: None,
             is_template: false,
             uses_host_network: self.pod.data["spec"]["hostNetwork"] == true,
-            attributes: select(&variables, POD_ATTRIBUTES),
+            attributes: select_attributes(&variables, POD_ATTRIBUTES),
             receiver: AnnotatedReceiver {
                 kind: kind.to_owned(),
                 config: self.annotation(signal, scope, "config").to_owned(),
@@ -187,7 +190,7 @@ impl AnnotatedContainer<'_> {
     }
 }
 
-fn select(variables: &Strings, attributes: [(&str, &str); 3]) -> Strings {
+fn select_attributes(variables: &Strings, attributes: [(&str, &str); 3]) -> Strings {
     attributes
         .map(|(key, name)| (key.to_owned(), variables[name].clone()))
         .into()
@@ -223,6 +226,7 @@ mod tests {
             output { }"#,
         )
         .unwrap();
+
         let found = requests(&pod, &arguments);
         let targets: Vec<_> = found.iter().map(|it| it.receiver.target.as_str()).collect();
         assert_eq!(targets, ["[::1]:6379", "/var/log/pods/n_p_u/exited/*.log"]);

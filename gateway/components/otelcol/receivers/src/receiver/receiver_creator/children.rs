@@ -191,11 +191,17 @@ impl PodReceivers {
 
     async fn start(&self, uid: &str, request: ReceiverRequest) -> ChildReceiver {
         let (ctx, health) = self.ctx.child();
-        let (stop, mut task) = (self.stop.child_token(), JoinSet::new());
+        let stop = self.stop.child_token();
+        let mut task = JoinSet::new();
         let drain = CancellationToken::new();
         match self.build(uid, &request, &drain, ctx.clone()).await {
             Ok(run) => {
-                task.spawn(supervise(run, request.name.clone(), ctx, stop.clone()));
+                task.spawn(supervise_receiver(
+                    run,
+                    request.name.clone(),
+                    ctx,
+                    stop.clone(),
+                ));
             }
             Err(error) => report_failure(&ctx, &request.name, &error),
         }
@@ -217,8 +223,8 @@ impl PodReceivers {
     ) -> Result<RunReceiver, ComponentError> {
         if let Some(container) = &request.log_key {
             let positions = self.slots.assign(uid, container).await?;
-            let receiver = filelog::Component::build(decode(request)?, ctx)?;
-            return Ok(erase(receiver.for_container(
+            let receiver = filelog::Component::build(decode_arguments(request)?, ctx)?;
+            return Ok(erase_type(receiver.for_container(
                 &self.output,
                 &request.attributes,
                 positions,
@@ -250,16 +256,17 @@ impl PodReceivers {
             return Err(CreateError::HostNetwork.into());
         }
         let attributes = request.attributes.clone();
-        ScrapingReceiver::<S>::for_pod(decode(request)?, &self.output, attributes, ctx).map(erase)
+        ScrapingReceiver::<S>::for_pod(decode_arguments(request)?, &self.output, attributes, ctx)
+            .map(erase_type)
     }
 }
 
-fn erase<C: Component>(receiver: C) -> RunReceiver {
+fn erase_type<C: Component>(receiver: C) -> RunReceiver {
     let receiver = Arc::new(receiver);
     Box::new(move |stop| receiver.clone().run(stop).boxed())
 }
 
-fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, ComponentError> {
+fn decode_arguments<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, ComponentError> {
     let text = if request.is_template {
         request.receiver.convert_trusted()?
     } else {
@@ -285,7 +292,12 @@ fn decode<A: syntax::Arguments>(request: &ReceiverRequest) -> Result<A, Componen
         })
 }
 
-async fn supervise(run: RunReceiver, name: String, ctx: ComponentContext, stop: CancellationToken) {
+async fn supervise_receiver(
+    run: RunReceiver,
+    name: String,
+    ctx: ComponentContext,
+    stop: CancellationToken,
+) {
     while let Err(error) = engine::graph::catch_panic(run(stop.clone()))
         .await
         .flatten()

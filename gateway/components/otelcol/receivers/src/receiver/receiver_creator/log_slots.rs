@@ -26,7 +26,7 @@ impl LogSlots {
     pub(super) async fn open(ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let assignments =
             PositionStore::open(ctx.services().wal(), ctx.id(), ["slot", "pod"]).await?;
-        let entry = assignments.of(FIRST_RUN)?;
+        let entry = assignments.for_key(FIRST_RUN)?;
         let first_run = entry
             .get()
             .map_or_else(clock::nanoseconds, |[time, _]| time);
@@ -45,7 +45,9 @@ impl LogSlots {
         container: &str,
     ) -> Result<String, ComponentError> {
         let name = |slot: u64| format!("{}#{slot}", self.ctx.id());
-        let entry = self.assignments.of(key_of(&format!("{pod}/{container}")))?;
+        let entry = self
+            .assignments
+            .for_key(key_of(&format!("{pod}/{container}")))?;
         if let Some([slot, _]) = entry.get() {
             return Ok(name(slot));
         }

@@ -91,7 +91,7 @@ impl ReceiverTemplate {
         Ok(Self {
             block: block.clone(),
             kind,
-            rule: compile(&block.rule).context("invalid rule")?,
+            rule: compile_expression(&block.rule).context("invalid rule")?,
             config: serde_json::from_str(config).context("config is not JSON")?,
         })
     }
@@ -250,7 +250,7 @@ fn default_attributes(endpoint: &Value) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn compile(source: &str) -> Result<VariableExpression, ExpressionError> {
+fn compile_expression(source: &str) -> Result<VariableExpression, ExpressionError> {
     VariableExpression::new(source, &VARIABLES, otelcol_shared::statements::pattern)
 }
 
@@ -284,7 +284,7 @@ fn expand_string(template: &str, endpoint: &Value) -> Result<Value, ComponentErr
         }
 
         let (source, after) = after.split_once('`').ok_or("a backtick is not closed")?;
-        let value = compile(source)?.evaluate(endpoint)?;
+        let value = compile_expression(source)?.evaluate(endpoint)?;
         let text = format_value(&value);
         // `filelog` would evaluate it, and the pod's author must not read the environment.
         if text.contains("EXPR(") {

@@ -67,6 +67,7 @@ impl DistributionMapping {
                 "must be between 2 and 16384",
             ));
         }
+
         if self
             .percentiles
             .iter()
@@ -87,6 +88,7 @@ impl DistributionMapping {
                 "must have ascending buckets",
             ));
         }
+
         DistributionEncoder::new(self).map(drop)
     }
 }

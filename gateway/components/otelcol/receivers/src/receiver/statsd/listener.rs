@@ -41,17 +41,21 @@ impl StatsdListener {
         arguments: &Arguments,
         ctx: &ComponentContext,
     ) -> Result<Self, ArgumentError> {
-        let outlet = SourceOutput::to(
+        let output = SourceOutput::to(
             ctx,
-            arguments.output.outputs(ctx).of(Signal::Metrics).clone(),
+            arguments
+                .output
+                .outputs(ctx)
+                .for_signal(Signal::Metrics)
+                .clone(),
         )
         .for_default_tenant();
         Ok(Self {
-            aggregator: Mutex::new(StatsdAggregator::new(arguments, outlet.buffer_charge())?),
+            aggregator: Mutex::new(StatsdAggregator::new(arguments, output.buffer_charge())?),
             context: ListenerContext {
                 encryption: ServerTlsHandle::from(None),
                 memory: ctx.services().memory().clone(),
-                outlet,
+                output,
             },
             component: ctx.id().clone(),
             failures: RateLimitedLog::default(),
@@ -90,7 +94,7 @@ impl StatsdListener {
             return;
         }
 
-        let outlet = &self.context.outlet;
+        let output = &self.context.output;
         let attached = AttachedState {
             drops,
             ..AttachedState::default()
@@ -100,8 +104,8 @@ impl StatsdListener {
             sleep(STOP_GRACE).await;
         };
         tokio::select! {
-            result = outlet.forward(payload, attached) => result.unwrap_or_else(PipelineRefused::skip),
-            () = deadline => outlet.refused("stopped", points),
+            result = output.forward(payload, attached) => result.unwrap_or_else(PipelineRefused::skip),
+            () = deadline => output.refused("stopped", points),
         }
     }
 
@@ -124,7 +128,7 @@ impl StatsdListener {
 impl LineProtocol for StatsdListener {
     type Reader = ConnectionReader;
 
-    fn way(&self) -> &ListenerContext {
+    fn context(&self) -> &ListenerContext {
         &self.context
     }
 

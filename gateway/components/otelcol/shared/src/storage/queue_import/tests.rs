@@ -41,13 +41,13 @@ impl Consumer for RecordingOutput {
                 return Err(Refusal::unavailable("queue_full", "full"));
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
-            taken.push(number(&body));
+            taken.push(request_number(&body));
             Ok(StagedWrites::nothing())
         })
     }
 }
 
-fn number(body: &[u8]) -> u64 {
+fn request_number(body: &[u8]) -> u64 {
     let request = ExportLogsServiceRequest::decode(body).unwrap();
     let record = &request.resource_logs[0].scope_logs[0].log_records[0];
     let Some(Value::StringValue(text)) = &record.body.as_ref().unwrap().value else {
@@ -56,7 +56,7 @@ fn number(body: &[u8]) -> u64 {
     text.strip_prefix("unsent ").unwrap().parse().unwrap()
 }
 
-fn unpack(packed: &[u8]) -> Vec<u8> {
+fn decompress_fixture(packed: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     flate2::read::GzDecoder::new(packed)
         .read_to_end(&mut bytes)
@@ -64,18 +64,23 @@ fn unpack(packed: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn ctx(folder: &Path) -> ComponentContext {
+fn test_context(directory: &Path) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-    services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
+    services.open(wal::Wal::open(wal::Options::new(directory)).unwrap());
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 
 /// Runs an import until `expected` requests have arrived, and a little longer to detect extra ones.
-async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput, expected: usize) {
+async fn run_import(
+    ctx: &ComponentContext,
+    directory: &Path,
+    to: &RecordingOutput,
+    expected: usize,
+) {
     let unsent = QueueImporter {
         ctx,
         to,
-        folder: Some(folder),
+        folder: Some(directory),
         kinds: &["otlp", "otlp_grpc"],
     };
     // The import never returns: it waits when it is done or the output is full.
@@ -93,32 +98,33 @@ async fn import(ctx: &ComponentContext, folder: &Path, to: &RecordingOutput, exp
 
 #[tokio::test]
 async fn imports_once_across_restarts_without_modifying_the_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let (log, left) = (folder.path().join("log"), folder.path().join("left"));
+    let directory = tempfile::tempdir().unwrap();
+    let log = directory.path().join("log");
+    let left = directory.path().join("left");
     std::fs::create_dir(&left).unwrap();
     let path = left.join("exporter_otlp__logs");
-    std::fs::write(&path, unpack(NEW)).unwrap();
-    let before = ctx(&log);
+    std::fs::write(&path, decompress_fixture(NEW)).unwrap();
+    let before = test_context(&log);
     let first = RecordingOutput::new(150);
-    import(&before, &left, &first, 150).await;
+    run_import(&before, &left, &first, 150).await;
     before.services().wal().clone().close();
 
-    let after = ctx(&log);
+    let after = test_context(&log);
     let second = RecordingOutput::new(usize::MAX);
-    import(&after, &left, &second, 250).await;
+    run_import(&after, &left, &second, 250).await;
     let taken = [first.taken(), second.taken()].concat();
     assert_eq!(taken, (0..400).collect::<Vec<_>>());
     let third = RecordingOutput::new(usize::MAX);
-    import(&after, &left, &third, 0).await;
+    run_import(&after, &left, &third, 0).await;
     assert!(third.taken().is_empty());
-    assert!(std::fs::read(&path).unwrap() == unpack(NEW));
+    assert!(std::fs::read(&path).unwrap() == decompress_fixture(NEW));
 }
 
 #[test]
 fn reads_the_old_format() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("queue");
-    std::fs::write(&path, unpack(OLD)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("queue");
+    std::fs::write(&path, decompress_fixture(OLD)).unwrap();
     let queue = PersistentQueue::open(&path).unwrap();
     // In-flight requests come first. Request 5 was sent but is still listed.
     assert_eq!(queue.requests, [1, 3, 4, 5, 6]);
@@ -127,16 +133,16 @@ fn reads_the_old_format() {
         .iter()
         .filter_map(|at| queue.request(*at).unwrap());
     assert_eq!(
-        found.map(|body| number(&body)).collect::<Vec<_>>(),
+        found.map(|body| request_number(&body)).collect::<Vec<_>>(),
         [1, 3, 4, 6]
     );
 }
 
 #[test]
 fn corrupt_files_fail_cleanly() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("queue");
-    let whole = unpack(NEW);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("queue");
+    let whole = decompress_fixture(NEW);
     for cut in [0, 10, 4096, 9000, 40_000] {
         std::fs::write(&path, &whole[..cut]).unwrap();
         let read = |queue: PersistentQueue| {

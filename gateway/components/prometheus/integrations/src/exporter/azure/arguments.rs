@@ -76,6 +76,7 @@ impl Arguments {
                 return Err(ArgumentError::new(name, "must not be empty"));
             }
         }
+
         // An ID becomes part of a URL path.
         if let Some(id) = self.subscriptions.iter().find(|id| id.contains('/')) {
             let why = format!("contains {id:?}, expected a subscription ID without slashes");
@@ -85,12 +86,14 @@ impl Arguments {
             let why = "and resource_graph_query_filter are mutually exclusive; set only one";
             return Err(ArgumentError::new("regions", why));
         }
+
         for name in &self.metric_aggregations {
             if !AGGREGATIONS.contains(&name.to_ascii_lowercase().as_str()) {
                 let why = format!("contains {name:?}, expected one of {AGGREGATIONS:?}");
                 return Err(ArgumentError::new("metric_aggregations", why));
             }
         }
+
         AzureEnvironment::named(&self.azure_cloud_environment)
             .map_err(|why| ArgumentError::new("azure_cloud_environment", why))?;
         if iso_duration("timespan", &self.timespan)? < iso_duration("interval", &self.interval)? {
@@ -136,6 +139,7 @@ impl Arguments {
                     .collect();
             }
         }
+
         for (name, value) in [
             ("interval", &mut merged.interval),
             ("metric_help_template", &mut merged.metric_help_template),
@@ -152,6 +156,7 @@ impl Arguments {
                 given.clone_into(value);
             }
         }
+
         let validates = query.get("validate_dimensions").unwrap_or_default();
         merged.validate_dimensions = match validates.to_ascii_lowercase().as_str() {
             "" => self.validate_dimensions,
@@ -162,6 +167,7 @@ impl Arguments {
                 return Err(ArgumentError::new("validate_dimensions", why));
             }
         };
+
         merged.check()?;
         Ok(merged)
     }

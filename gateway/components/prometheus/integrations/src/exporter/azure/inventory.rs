@@ -34,6 +34,7 @@ impl ResourceInventory {
             query.push_str(" | project id, tags | order by id asc");
             objects = client.query_graph(&arguments.subscriptions, &query).await?;
         }
+
         let resource_ids = objects.iter().filter_map(id_of).collect();
         objects.extend(client.list("/subscriptions", "2022-12-01").await?);
         if tags.iter().any(TagSelector::reads_groups) {
@@ -42,6 +43,7 @@ impl ResourceInventory {
                 objects.extend(client.list(&path, "2021-04-01").await?);
             }
         }
+
         let objects = objects
             .into_iter()
             .filter_map(|object| Some((id_of(&object)?.to_lowercase(), object)));

@@ -34,21 +34,24 @@ impl SampleSet {
         response: &Value,
     ) -> Result<(), ComponentError> {
         let mut result = Ok(());
-        for metric in list(&response["value"]) {
-            let (name, code) = (text(&metric["name"]["value"]), text(&metric["errorCode"]));
+        for metric in as_list(&response["value"]) {
+            let name = as_text(&metric["name"]["value"]);
+            let code = as_text(&metric["errorCode"]);
             if !matches!(code, "" | "Success") {
-                let message = text(&metric["errorMessage"]);
+                let message = as_text(&metric["errorMessage"]);
                 result = Err(format!("metric {name} of {id}: {code}: {message}").into());
             }
-            for series in list(&metric["timeseries"]) {
+
+            for series in as_list(&metric["timeseries"]) {
                 let mut labels = series_labels(inventory, id, series);
                 labels.insert("metric".to_owned(), name.to_owned());
-                labels.insert("unit".to_owned(), text(&metric["unit"]).to_owned());
+                labels.insert("unit".to_owned(), as_text(&metric["unit"]).to_owned());
                 labels.insert("interval".to_owned(), arguments.interval.clone());
                 labels.insert("timespan".to_owned(), arguments.timespan.clone());
+
                 for aggregation in AGGREGATIONS {
                     // The latest points often have no value yet.
-                    let mut points = list(&series["data"]).iter().rev();
+                    let mut points = as_list(&series["data"]).iter().rev();
                     if let Some(value) = points.find_map(|point| point[aggregation].as_f64()) {
                         labels.insert("aggregation".to_owned(), aggregation.to_owned());
                         self.add_sample(arguments, labels.clone(), value);
@@ -61,10 +64,10 @@ impl SampleSet {
 
     fn add_sample(&mut self, arguments: &Arguments, mut labels: SeriesLabels, value: f64) {
         let metric_type = arguments.metric_type();
-        let help = expand(&arguments.metric_help_template, metric_type, |name| {
+        let help = expand_template(&arguments.metric_help_template, metric_type, |name| {
             labels.get(name).cloned()
         });
-        let name = expand(&arguments.metric_name_template, metric_type, |name| {
+        let name = expand_template(&arguments.metric_name_template, metric_type, |name| {
             labels.remove(name)
         });
         let mut name = name.replace(['-', ' ', '/', '.'], "_").to_lowercase();
@@ -94,9 +97,14 @@ impl SampleSet {
 
 /// Returns the labels for a series' resource and dimensions.
 fn series_labels(inventory: &ResourceInventory, id: &str, series: &Value) -> SeriesLabels {
-    let (resources, dimensions): (Vec<_>, Vec<_>) = list(&series["metadatavalues"])
+    let (resources, dimensions): (Vec<_>, Vec<_>) = as_list(&series["metadatavalues"])
         .iter()
-        .map(|dimension| (text(&dimension["name"]["value"]), text(&dimension["value"])))
+        .map(|dimension| {
+            (
+                as_text(&dimension["name"]["value"]),
+                as_text(&dimension["value"]),
+            )
+        })
         .partition(|(name, _)| name.eq_ignore_ascii_case(RESOURCE_DIMENSION));
     let mut labels = inventory.labels(resources.first().map_or(id, |resource| resource.1));
     for &(name, value) in &dimensions {
@@ -113,7 +121,7 @@ fn series_labels(inventory: &ResourceInventory, id: &str, series: &Value) -> Ser
 }
 
 /// Replaces `{type}` and `{LABEL}` in a template.
-fn expand(
+fn expand_template(
     mut template: &str,
     metric_type: &str,
     mut label: impl FnMut(&str) -> Option<String>,
@@ -132,11 +140,11 @@ fn expand(
     expanded + template
 }
 
-fn list(value: &Value) -> &[Value] {
+fn as_list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+fn as_text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
@@ -160,7 +168,8 @@ mod tests {
             {"name": {"value": "Reads/Sec (Disk)"}, "unit": "Count", "timeseries": [series]},
         ]});
         let id = "/subscriptions/S/resourceGroups/G/providers/N.S/vms/V";
-        let (mut samples, mut page) = (SampleSet::default(), Exposition::new());
+        let mut samples = SampleSet::default();
+        let mut page = Exposition::new();
         let added = samples.add_response(&arguments, &ResourceInventory::default(), id, &response);
         assert!(added.unwrap_err().to_string().contains("Throttled"));
         samples.expose(&mut page);

@@ -28,8 +28,10 @@ impl TagSelector {
             );
             ArgumentError::new("included_resource_tags", why)
         };
+
         let (tag, options) = text.split_once('?').unwrap_or((text, ""));
-        let (mut name, mut sources) = (tag, vec![0]);
+        let mut name = tag;
+        let mut sources = vec![0];
         let mut convert_case: fn(&str) -> String = str::to_owned;
         for option in options.split_terminator('&') {
             let (key, value) = option.split_once('=').unwrap_or((option, ""));
@@ -47,6 +49,7 @@ impl TagSelector {
                 _ => return Err(invalid(option)),
             }
         }
+
         let name = name
             .to_lowercase()
             .replace(|c: char| !c.is_ascii_alphanumeric(), "_");

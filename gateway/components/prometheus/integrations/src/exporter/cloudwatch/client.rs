@@ -60,7 +60,7 @@ impl AwsEndpoints {
     }
 
     /// Returns the URL, the signing name and the region of an AWS API.
-    fn of<'a>(
+    fn resolve<'a>(
         &'a self,
         api: AwsApi,
         region: &'a str,
@@ -84,10 +84,13 @@ impl AwsEndpoints {
 impl SignedAwsTransport {
     async fn send_signed(&self, request: AwsRequest) -> Result<Response<Bytes>, String> {
         let variable = |name: &str| env::var(name).ok();
-        let (base, service, region) = self.endpoints.of(request.api, &request.region, variable);
+        let (base, service, region) =
+            self.endpoints
+                .resolve(request.api, &request.region, variable);
         let url: Uri = format!("{}/", base.trim_end_matches('/'))
             .parse()
             .map_err(|_| format!("{base} is not a valid URL"))?;
+
         let signer = self.signers.get(&request.role);
         let signer =
             signer.ok_or_else(|| format!("no credentials for role {}", request.role.arn))?;
@@ -102,6 +105,7 @@ impl SignedAwsTransport {
             url,
             timeout: TIMEOUT,
         };
+
         let kind = match request.api {
             AwsApi::CloudWatch => "application/x-amz-json-1.0",
             AwsApi::Tagging => "application/x-amz-json-1.1",
@@ -126,7 +130,7 @@ mod tests {
             sts_region: "us-east-1".to_owned(),
             is_fips: true,
         };
-        let url = |api, region| endpoints.of(api, region, |_| None).0;
+        let url = |api, region| endpoints.resolve(api, region, |_| None).0;
         for (api, region, expected) in [
             (
                 AwsApi::CloudWatch,
@@ -146,10 +150,11 @@ mod tests {
         ] {
             assert_eq!(url(api, region), expected);
         }
+
         let own =
             |name: &str| (name == "AWS_ENDPOINT_URL").then(|| "http://127.0.0.1:1".to_owned());
         assert_eq!(
-            endpoints.of(AwsApi::Tagging, "eu-west-1", own),
+            endpoints.resolve(AwsApi::Tagging, "eu-west-1", own),
             ("http://127.0.0.1:1".to_owned(), "tagging", "eu-west-1")
         );
     }

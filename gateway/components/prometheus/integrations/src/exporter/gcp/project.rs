@@ -59,7 +59,8 @@ impl MonitoredProject {
 
     pub(super) async fn scrape(&self, source: &GcpSource) -> ProjectScrape<'_> {
         let started = Instant::now();
-        let (mut descriptors, mut errors) = (BTreeMap::new(), Vec::new());
+        let mut descriptors = BTreeMap::new();
+        let mut errors = Vec::new();
         let prefixes = source.arguments.metrics_prefixes.iter();
         let requests: Vec<_> = prefixes
             .map(|prefix| self.descriptors(source, prefix))
@@ -71,6 +72,7 @@ impl MonitoredProject {
                 Err(error) => errors.push(error),
             }
         }
+
         let requests: Vec<_> = descriptors
             .into_iter()
             .map(|(metric_type, descriptor)| self.metric(source, metric_type, descriptor))
@@ -85,6 +87,7 @@ impl MonitoredProject {
                 Err(error) => errors.push(error),
             }
         }
+
         self.scrapes.fetch_add(1, Relaxed);
         if let Some(error) = errors.first() {
             self.failed_scrapes.fetch_add(1, Relaxed);
@@ -143,6 +146,7 @@ impl MonitoredProject {
                 filter.extend([" AND (", expression, ")"]);
             }
         }
+
         let mut end = clock::timestamp().checked_sub(arguments.request_offset)?;
         if arguments.ingest_delay
             && let Some(delay) = descriptor["metadata"]["ingestDelay"].as_str()
@@ -153,16 +157,16 @@ impl MonitoredProject {
                     .context("invalid ingestDelay")?,
             )?;
         }
-        let (start, end) = (
-            end.checked_sub(arguments.request_interval)?.to_string(),
-            end.to_string(),
-        );
+        let start = end.checked_sub(arguments.request_interval)?.to_string();
+        let end = end.to_string();
+
         let parameters = [
             ("filter", filter.as_str()),
             ("interval.startTime", start.as_str()),
             ("interval.endTime", end.as_str()),
             ("pageSize", PAGE_SIZE),
         ];
+
         let mut metric = CloudMetric::new(&descriptor);
         let add = |series: &Value| {
             let owner = series["resource"]["labels"]["project_id"].as_str();
@@ -219,6 +223,7 @@ impl ProjectScrape<'_> {
     pub(super) fn expose_status(&self, page: &mut Exposition) {
         let project = self.project;
         let count = |counter: &AtomicU64| counter.load(Relaxed) as f64;
+
         for (name, help, kind, value) in [
             (
                 "api_calls_total",

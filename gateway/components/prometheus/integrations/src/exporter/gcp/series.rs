@@ -44,7 +44,7 @@ impl CloudMetric {
     pub(super) fn new(descriptor: &Value) -> Self {
         let text = |name: &str| descriptor[name].as_str().unwrap_or_default();
         Self {
-            name: normalize(text("type")),
+            name: to_snake_case(text("type")),
             help: text("description").to_owned(),
             unit: text("unit").to_owned(),
             kind: match (text("valueType"), text("metricKind")) {
@@ -68,7 +68,7 @@ impl CloudMetric {
             }
         }
         labels.insert("unit".to_owned(), self.unit.clone());
-        let resource = normalize(series["resource"]["type"].as_str().unwrap_or_default());
+        let resource = to_snake_case(series["resource"]["type"].as_str().unwrap_or_default());
         let name = format!("stackdriver_{resource}_{}", self.name);
         let points = self.series.entry(SeriesKey { name, labels }).or_default();
         points.extend(
@@ -112,7 +112,7 @@ impl CloudMetric {
 }
 
 /// Protobuf's JSON omits zeros, and writes 64-bit integers and non-finite numbers as strings.
-fn number(value: &Value) -> f64 {
+fn read_number(value: &Value) -> f64 {
     match value {
         Value::Bool(value) => f64::from(*value),
         Value::String(text) => text.parse().unwrap_or(f64::NAN),
@@ -125,7 +125,7 @@ fn parse_point(point: &Value) -> Option<(i64, PointValue)> {
     let (kind, value) = point["value"].as_object()?.iter().next()?;
     let value = match kind.as_str() {
         "boolValue" | "doubleValue" | "int64Value" => PointValue {
-            value: number(value),
+            value: read_number(value),
             buckets: Vec::new(),
         },
         "distributionValue" => parse_distribution(value)?,
@@ -136,10 +136,14 @@ fn parse_point(point: &Value) -> Option<(i64, PointValue)> {
 
 fn parse_distribution(distribution: &Value) -> Option<PointValue> {
     let (layout, options) = distribution["bucketOptions"].as_object()?.iter().next()?;
-    let option = |name: &str| number(&options[name]);
+    let option = |name: &str| read_number(&options[name]);
     let steps = 0..=option("numFiniteBuckets").min(BUCKETS_MAX) as i32;
     let bounds: Vec<f64> = match layout.as_str() {
-        "explicitBuckets" => options["bounds"].as_array()?.iter().map(number).collect(),
+        "explicitBuckets" => options["bounds"]
+            .as_array()?
+            .iter()
+            .map(read_number)
+            .collect(),
         "linearBuckets" => steps
             .map(|step| option("offset") + option("width") * f64::from(step))
             .collect(),
@@ -149,23 +153,24 @@ fn parse_distribution(distribution: &Value) -> Option<PointValue> {
             .collect(),
         _ => return None,
     };
-    let (mut buckets, mut cumulative) = (Vec::new(), 0.0);
+    let mut buckets = Vec::new();
+    let mut cumulative = 0.0;
     for (index, bound) in bounds.into_iter().enumerate() {
-        cumulative += number(&distribution["bucketCounts"][index]);
+        cumulative += read_number(&distribution["bucketCounts"][index]);
         if bound.is_finite() {
             buckets.push((bound, cumulative));
         }
     }
-    let count = number(&distribution["count"]);
+    let count = read_number(&distribution["count"]);
     buckets.push((f64::INFINITY, count));
     Some(PointValue {
-        value: number(&distribution["mean"]) * count,
+        value: read_number(&distribution["mean"]) * count,
         buckets,
     })
 }
 
 /// Converts a type to snake case. As in stackdriver_exporter, digits form words of their own.
-fn normalize(name: &str) -> String {
+fn to_snake_case(name: &str) -> String {
     let mut normalized = String::new();
     for word in name.as_bytes().split(|byte| !byte.is_ascii_alphanumeric()) {
         for (index, byte) in word.iter().enumerate() {
@@ -192,9 +197,9 @@ mod tests {
 
     #[test]
     fn names_match_stackdriver_exporter() {
-        assert_eq!(normalize("k8s_container"), "k_8_s_container");
+        assert_eq!(to_snake_case("k8s_container"), "k_8_s_container");
         assert_eq!(
-            normalize("a.com//HTTPServer/inUse"),
+            to_snake_case("a.com//HTTPServer/inUse"),
             "a_com_http_server_in_use"
         );
     }

@@ -47,18 +47,19 @@ struct RelaySocket {
 }
 
 /// Runs all configured listeners.
-pub(super) async fn run(
+pub(super) async fn run_listeners(
     arguments: &Arguments,
     statsd: &Arc<StatsdAggregator>,
     ctx: &ComponentContext,
 ) -> Result<(), ComponentError> {
-    let udp = open(ctx, &arguments.listen_udp, ListenAddress::Udp).await?;
-    let tcp = open(ctx, &arguments.listen_tcp, ListenAddress::Tcp).await?;
+    let udp = open_listener(ctx, &arguments.listen_udp, ListenAddress::Udp).await?;
+    let tcp = open_listener(ctx, &arguments.listen_tcp, ListenAddress::Tcp).await?;
     let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
     let mode = arguments.mode().unwrap_or_default();
     let unixgram = unixgram
         .map(|path| UnixgramSocket::bind(path.into(), mode))
         .transpose()?;
+
     if let (Some(socket), Ok(bytes @ 1..)) = (
         udp.as_ref().and_then(Listener::datagrams),
         usize::try_from(arguments.read_buffer),
@@ -66,17 +67,17 @@ pub(super) async fn run(
         // Best effort: the kernel caps the size.
         let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
     }
+
     let sinks = Arc::new(LineSinks {
         statsd: statsd.clone(),
         copies: RelaySocket::open(arguments).await?,
     });
+
     let never = |ended: Option<Result<(), String>>| ended.unwrap_or(Ok(()));
-    let (udp, tcp, unixgram, copies) = (
-        OptionFuture::from(udp.as_ref().map(|udp| datagrams(udp, &sinks))),
-        OptionFuture::from(tcp.as_ref().map(|tcp| connections(tcp, &sinks))),
-        OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks))),
-        OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically)),
-    );
+    let udp = OptionFuture::from(udp.as_ref().map(|udp| receive_datagrams(udp, &sinks)));
+    let tcp = OptionFuture::from(tcp.as_ref().map(|tcp| accept_connections(tcp, &sinks)));
+    let unixgram = OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks)));
+    let copies = OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically));
     Ok(try_join4(
         async { never(udp.await) },
         async { never(tcp.await) },
@@ -88,15 +89,15 @@ pub(super) async fn run(
 }
 
 /// Opens a listener, unless the address is empty.
-async fn open(
+async fn open_listener(
     ctx: &ComponentContext,
-    place: &str,
+    configured: &str,
     address: fn(String) -> ListenAddress,
 ) -> Result<Option<Listener>, ComponentError> {
-    if place.is_empty() {
+    if configured.is_empty() {
         return Ok(None);
     }
-    let address = address(place.to_owned());
+    let address = address(configured.to_owned());
     Ok(ctx.services().listeners().open(&address).await.map(Some)?)
 }
 
@@ -111,7 +112,7 @@ impl LineSinks {
 
 // === UDP and Unix datagram sockets ===
 
-async fn datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String> {
+async fn receive_datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String> {
     let Some(socket) = listener.datagrams() else {
         return Err("the listener is not a UDP socket".to_owned());
     };
@@ -180,7 +181,7 @@ impl Drop for UnixgramSocket {
 
 // === TCP ===
 
-async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), String> {
+async fn accept_connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), String> {
     let mut open = JoinSet::new();
     loop {
         tokio::select! {
@@ -188,7 +189,7 @@ async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), 
                 Ok(stream) => {
                     sinks.statsd.update_counts(|counts| counts.tcp_connections += 1.0);
                     let sinks = sinks.clone();
-                    open.spawn(async move { connection(stream, &sinks).await });
+                    open.spawn(async move { read_connection(stream, &sinks).await });
                 }
                 // Usually out of file descriptors, so back off.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -198,7 +199,7 @@ async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), 
     }
 }
 
-async fn connection(mut stream: AcceptedStream, sinks: &LineSinks) {
+async fn read_connection(mut stream: AcceptedStream, sinks: &LineSinks) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BYTES_MAX);
     loop {
         match stream.read_buf(&mut buffer).await {
@@ -227,20 +228,24 @@ async fn connection(mut stream: AcceptedStream, sinks: &LineSinks) {
 
 impl RelaySocket {
     async fn open(arguments: &Arguments) -> Result<Option<Self>, String> {
-        let place = &arguments.relay_addr;
-        if place.is_empty() {
+        let relay_address = &arguments.relay_addr;
+        if relay_address.is_empty() {
             return Ok(None);
         }
-        let failed = |error: std::io::Error| format!("cannot send to relay_addr {place}: {error}");
-        let address = tokio::net::lookup_host(place).await.map_err(failed)?.next();
-        let address =
-            address.ok_or_else(|| format!("relay_addr {place} did not resolve to an address"))?;
-        let own = if address.is_ipv4() {
+        let failed =
+            |error: std::io::Error| format!("cannot send to relay_addr {relay_address}: {error}");
+        let address = tokio::net::lookup_host(relay_address)
+            .await
+            .map_err(failed)?
+            .next();
+        let address = address
+            .ok_or_else(|| format!("relay_addr {relay_address} did not resolve to an address"))?;
+        let bind_address = if address.is_ipv4() {
             "0.0.0.0:0"
         } else {
             "[::]:0"
         };
-        let socket = UdpSocket::bind(own).await.map_err(failed)?;
+        let socket = UdpSocket::bind(bind_address).await.map_err(failed)?;
         socket.connect(address).await.map_err(failed)?;
         let length = usize::try_from(arguments.relay_packet_length).unwrap_or_default();
         let waiting = Mutex::new(RelayBuffer::new(length));

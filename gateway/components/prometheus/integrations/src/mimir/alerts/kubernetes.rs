@@ -130,8 +130,8 @@ impl MatcherBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        let place = self.client.at(&self.address);
-        place.map_err(|why| ArgumentError::new("address", why))?;
+        let endpoint = self.client.at(&self.address);
+        endpoint.map_err(|why| ArgumentError::new("address", why))?;
         if self.sync_interval.is_zero() {
             return Err(ArgumentError::new("sync_interval", "must be above zero"));
         }
@@ -144,8 +144,8 @@ impl Arguments {
     /// Parses `global_config` into JSON.
     fn common(&self) -> Result<Json, ComponentError> {
         // Report only the error's position, because the content is secret.
-        let place = |why: String| why.split(": ").take(2).collect::<Vec<_>>().join(": ");
-        let common = parse_yaml(self.global_config.expose()).map_err(place)?;
+        let error_location = |why: String| why.split(": ").take(2).collect::<Vec<_>>().join(": ");
+        let common = parse_yaml(self.global_config.expose()).map_err(error_location)?;
         let common = ruler::json(&common);
         match common.get("route") {
             Some(Json::Object(_)) => Ok(common),
@@ -214,16 +214,17 @@ impl graph::Component for Component {
 impl Component {
     /// Watches the cluster until a watch fails.
     async fn follow(&self, access: &ApiServerConfig) -> Result<(), ComponentError> {
-        let board = Arc::new(WatchStatus::default());
+        let status = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = ApiServerConnection::to(access).await?;
-        let references = ReferenceCache::new(connection.client().clone(), board.clone());
+        let references = ReferenceCache::new(connection.client().clone(), status.clone());
         let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
         let mut watches = WatchFactory {
             connection: &connection,
-            board: &board,
+            watch_status: &status,
             tasks: &mut tasks,
         };
+
         let label = |block: &SelectorBlock| {
             let label = block.selector()?.to_string();
             Ok::<_, ComponentError>(WatchSelector {
@@ -238,6 +239,7 @@ impl Component {
         // Watching namespaces needs an extra permission, so skip it without a selector.
         let namespaces = (!namespaces.label.is_empty())
             .then(|| watches.everywhere::<Namespace>(&namespaces, &events));
+
         let mut backoff = BACKOFF;
         // The last configuration written, and when to rewrite it.
         let mut written: Option<(Bytes, Instant)> = None;
@@ -254,45 +256,48 @@ impl Component {
             let (mut resources, namespaces) = tokio::select! {
                 biased;
                 all = all => all,
-                () = board.changed() => {
-                    if let Some(problem) = board.problem() {
+                () = status.changed() => {
+                    if let Some(problem) = status.problem() {
                         self.ctx.report(Health::unhealthy(problem));
                     }
                     continue;
                 }
                 _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
             };
+
             resources.retain(|_, resource| {
-                let place = join("", namespace(kube::Resource::meta(&**resource)));
+                let key = join("", namespace(kube::Resource::meta(&**resource)));
                 let namespaces = namespaces.as_ref();
-                namespaces.is_none_or(|namespaces| namespaces.contains_key(&place))
+                namespaces.is_none_or(|namespaces| namespaces.contains_key(&key))
             });
             let find = |reference: &ObjectReference| references.find(reference);
             let merged = merge(&self.common, &resources, &self.strategy, &find)?;
             let read: HashSet<&ObjectReference> = merged.read.iter().map(|(it, _)| it).collect();
             references.retain(|reference| read.contains(reference));
             if merged.is_early() {
-                board.changed().await;
+                status.changed().await;
                 continue;
             }
             // Writing without the resources that use an unread reference would remove valid routes.
             if let Some(why) = references.unanswered() {
                 let why = format!("skipping the Alertmanager configuration update: {why}");
                 self.ctx.report(Health::unhealthy(why));
-                board.changed().await;
+                status.changed().await;
                 continue;
             }
-            for (place, why) in &merged.problems {
-                if problems.get(place) != Some(why) {
-                    tracing::warn!(component = %self.ctx.id(), "AlertmanagerConfig {place}: {why}");
+
+            for (key, why) in &merged.problems {
+                if problems.get(key) != Some(why) {
+                    tracing::warn!(component = %self.ctx.id(), "AlertmanagerConfig {key}: {why}");
                 }
             }
             problems.clone_from(&merged.problems);
-            let refused = problems.iter().filter_map(|(place, why)| {
-                let resource = resources.get(place)?;
+            let refused = problems.iter().filter_map(|(key, why)| {
+                let resource = resources.get(key)?;
                 Some(RejectedResource::new(&**resource, ACTION, why))
             });
             refusals.are(refused.collect());
+
             let body = self.body(&merged)?;
             let is_new = !matches!(&written, Some((last, until)) if *last == body && Instant::now() < *until);
             let mut problem = None;
@@ -306,7 +311,8 @@ impl Component {
                     .then(|| (body, Instant::now() + self.arguments.sync_interval));
                 problem = sent.err().map(|error| error.to_string());
             }
-            self.report(&merged, problem.clone().or_else(|| board.problem()));
+
+            self.report(&merged, problem.clone().or_else(|| status.problem()));
             let until = match &written {
                 Some((_, until)) => {
                     backoff.reset();
@@ -321,7 +327,7 @@ impl Component {
             };
             tokio::select! {
                 () = sleep_until(until) => {}
-                () = board.changed() => sleep(PAUSE).await,
+                () = status.changed() => sleep(PAUSE).await,
             }
         }
     }
@@ -339,7 +345,7 @@ impl Component {
 
     fn report(&self, merged: &MergedConfig, problem: Option<String>) {
         let broken = merged.problems.iter().next();
-        let broken = broken.map(|(place, why)| format!("AlertmanagerConfig {place}: {why}"));
+        let broken = broken.map(|(key, why)| format!("AlertmanagerConfig {key}: {why}"));
         self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
             None => Health::healthy(format!("synced {} resources", merged.count)),

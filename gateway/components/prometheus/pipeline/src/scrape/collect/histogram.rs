@@ -20,21 +20,21 @@ impl ScrapeCollector {
         self.end_classic()?;
         self.release(None);
         self.counts.scraped += 1;
-        let place = self.locate(histogram.series)?;
-        self.native = Some(place);
-        let Some(time) = self.admit(place, histogram.timestamp)? else {
+        let slot = self.locate(histogram.series)?;
+        self.native = Some(slot);
+        let Some(time) = self.admit(slot, histogram.timestamp)? else {
             return Ok(());
         };
         let mut fresh = Vec::new();
         for exemplar in histogram.exemplars.clone() {
             fresh.extend(self.encode(exemplar, time));
         }
-        self.write_histogram(place, histogram.encoded, time, histogram.start, fresh)
+        self.write_histogram(slot, histogram.encoded, time, histogram.start, fresh)
     }
 
     fn write_histogram(
         &mut self,
-        place: u32,
+        slot: u32,
         encoded: &[u8],
         time: i64,
         start: Option<i64>,
@@ -44,10 +44,10 @@ impl ScrapeCollector {
         let encoded = fit.as_deref().unwrap_or(encoded);
         // Backends accept exemplars only in timestamp order.
         exemplars.sort_by_key(|exemplar| exemplar.time);
-        exemplars.retain(|exemplar| self.is_new(place, exemplar));
-        let zero = self.zero(place, start, time);
-        self.cache.entry(place).histogram = true;
-        let entry = *self.cache.entry(place);
+        exemplars.retain(|exemplar| self.is_new(slot, exemplar));
+        let zero = self.zero(slot, start, time);
+        self.cache.entry(slot).histogram = true;
+        let entry = *self.cache.entry(slot);
         let mut parts = self.writer.begin(self.cache.labels(&entry));
         if let Some(zero) = zero {
             let empty = protos::prometheus::without_observations(encoded);
@@ -64,15 +64,15 @@ impl ScrapeCollector {
 
     /// Adds a sample to the classic histogram being converted. Returns `false` if it is not part of
     /// one, or must also be written as a classic series.
-    pub(super) fn gather(&mut self, place: u32, sample: &Sample<'_>) -> Result<bool, ScrapeError> {
+    pub(super) fn gather(&mut self, slot: u32, sample: &Sample<'_>) -> Result<bool, ScrapeError> {
         let kind = self.known.kind();
         let is_histogram = kind == MetricKind::Histogram
             || kind == MetricKind::GaugeHistogram && self.converts_gauge_histograms;
-        let part = match (is_histogram, self.classic.part(place)) {
+        let part = match (is_histogram, self.classic.part(slot)) {
             (true, Some(part)) => part,
             (true, None) => {
                 let part = self.part_of(sample.series)?;
-                self.classic.set(place, part);
+                self.classic.set(slot, part);
                 part
             }
             _ => None,
@@ -82,17 +82,19 @@ impl ScrapeCollector {
             self.end_classic()?;
             return Ok(false);
         };
+
         let time = self.time;
         let exemplar = sample
             .exemplar
             .and_then(|exemplar| self.encode(exemplar, time));
         let keeps = self.settings.keeps_classic;
         if !keeps {
-            let entry = self.cache.entry(place);
+            let entry = self.cache.entry(slot);
             entry.seen = self.scrape;
             // Only the converted histogram gets a staleness marker.
             entry.stamped = true;
         }
+
         let ended = self
             .classic
             .add(part, sample.value, sample.timestamp, exemplar);
@@ -107,7 +109,8 @@ impl ScrapeCollector {
     fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, HistogramRole)>, ScrapeError> {
         self.read_labels(series)?;
         let family = self.known.name();
-        let Some(part) = HistogramRole::of(self.set.get(NAME), family, self.set.get("le")) else {
+        let Some(part) = HistogramRole::from_series(self.set.get(NAME), family, self.set.get("le"))
+        else {
             return Ok(None);
         };
         self.set.set(NAME, family);
@@ -116,19 +119,19 @@ impl ScrapeCollector {
         let mut key = Vec::with_capacity(1 + self.scratch.len());
         key.push(GATHERED);
         key.extend_from_slice(&self.scratch);
-        let place = match self.cache.look_up(&key) {
-            Some(place) => place,
+        let slot = match self.cache.look_up(&key) {
+            Some(slot) => slot,
             None => self.cache.insert_aside(&key, &self.scratch)?,
         };
-        Ok(Some((place, part)))
+        Ok(Some((slot, part)))
     }
 
     /// Whether the target has just exposed the same histogram in native form.
-    fn is_native(&mut self, place: u32) -> bool {
+    fn is_native(&mut self, slot: u32) -> bool {
         let Some(native) = self.native else {
             return false;
         };
-        let [native, gathered] = [native, place].map(|place| *self.cache.entry(place));
+        let [native, gathered] = [native, slot].map(|slot| *self.cache.entry(slot));
         self.cache.labels(&native) == self.cache.labels(&gathered)
     }
 
@@ -147,10 +150,10 @@ impl ScrapeCollector {
             return Ok(());
         }
         self.counts.scraped += 1;
-        let place = gathered.place;
-        match self.admit(place, gathered.timestamp)? {
+        let slot = gathered.slot;
+        match self.admit(slot, gathered.timestamp)? {
             Some(time) => {
-                self.write_histogram(place, &encoded, time, gathered.start, gathered.exemplars)
+                self.write_histogram(slot, &encoded, time, gathered.start, gathered.exemplars)
             }
             None => Ok(()),
         }

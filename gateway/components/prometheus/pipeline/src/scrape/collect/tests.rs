@@ -14,7 +14,7 @@ use super::{
     *,
 };
 
-fn settings() -> CollectorSettings {
+fn default_settings() -> CollectorSettings {
     let label = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     CollectorSettings {
         target: Arc::from([label("instance", "h:1"), label("job", "test")]),
@@ -42,15 +42,15 @@ fn settings() -> CollectorSettings {
 }
 
 /// Processes a response, and returns the resulting series as sorted lines.
-fn scrape(
+fn scrape_text(
     collector: &mut ScrapeCollector,
     time: i64,
     text: &str,
 ) -> (Result<(), String>, ScrapeCounts, Vec<String>) {
-    collect(collector, time, text, Format::OpenMetrics)
+    collect_response(collector, time, text, Format::OpenMetrics)
 }
 
-fn collect(
+fn collect_response(
     collector: &mut ScrapeCollector,
     time: i64,
     text: &str,
@@ -76,10 +76,10 @@ fn collect(
         Ok(counts) => (Ok(()), counts),
         Err(failure) => (Err(failure.message), collector.fail()),
     };
-    (result, counts, lines(&collector.written().0))
+    (result, counts, format_series(&collector.written().0))
 }
 
-fn lines(body: &[u8]) -> Vec<String> {
+fn format_series(body: &[u8]) -> Vec<String> {
     let request = WriteRequest::decode(body).unwrap();
     let mut lines = Vec::new();
     for series in request.timeseries {
@@ -92,6 +92,7 @@ fn lines(body: &[u8]) -> Vec<String> {
                 name => format!("{name}={}", label.value),
             })
             .collect();
+
         let mut line = labels.join(",");
         for sample in &series.samples {
             let value = if is_stale(sample.value) {
@@ -107,7 +108,8 @@ fn lines(body: &[u8]) -> Vec<String> {
                 (false, Some(Count::Int(count))) => count.to_string(),
                 (false, other) => panic!("{other:?}"),
             };
-            let (bounds, deltas) = (&histogram.custom_values, &histogram.positive_deltas);
+            let bounds = &histogram.custom_values;
+            let deltas = &histogram.positive_deltas;
             let schema = histogram.schema;
             let at = histogram.timestamp;
             line.push_str(&format!(" [{value} {schema} {bounds:?} {deltas:?}]@{at}"));
@@ -117,22 +119,23 @@ fn lines(body: &[u8]) -> Vec<String> {
         }
         lines.push(line);
     }
+
     lines.sort();
     lines
 }
 
 #[test]
 fn missing_series_go_stale_and_can_return() {
-    let mut collector = ScrapeCollector::new(settings());
-    let (_, counts, lines) = scrape(&mut collector, 1000, "a 1\nb 2\n");
+    let mut collector = ScrapeCollector::new(default_settings());
+    let (_, counts, lines) = scrape_text(&mut collector, 1000, "a 1\nb 2\n");
     assert_eq!(lines, ["a 1@1000", "b 2@1000"]);
     assert_eq!((counts.scraped, counts.relabelled, counts.added), (2, 2, 2));
-    let (_, counts, lines) = scrape(&mut collector, 2000, "b 3\n");
+    let (_, counts, lines) = scrape_text(&mut collector, 2000, "b 3\n");
     assert_eq!(lines, ["a stale@2000", "b 3@2000"]);
     assert_eq!((counts.scraped, counts.added), (1, 0));
-    let (_, _, lines) = scrape(&mut collector, 3000, "b 3\n");
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "b 3\n");
     assert_eq!(lines, ["b 3@3000"], "a staleness marker is written once");
-    let (_, counts, lines) = scrape(&mut collector, 4000, "c 1\nb 3\na 5\n");
+    let (_, counts, lines) = scrape_text(&mut collector, 4000, "c 1\nb 3\na 5\n");
     assert_eq!(lines, ["a 5@4000", "b 3@4000", "c 1@4000"]);
     assert_eq!(counts.added, 2);
 }
@@ -157,46 +160,46 @@ fn relabeling_skips_report_series() {
     ]);
     let with = CollectorSettings {
         rules,
-        ..settings()
+        ..default_settings()
     };
-    assert!(!ScrapeCollector::new(settings()).writes_as(&with));
+    assert!(!ScrapeCollector::new(default_settings()).writes_as(&with));
     let mut collector = ScrapeCollector::new(with);
     for time in [1000, 2000] {
-        let (_, counts, lines) = scrape(&mut collector, time, "a 1\nb 2\n");
+        let (_, counts, lines) = scrape_text(&mut collector, time, "a 1\nb 2\n");
         assert_eq!(lines, [format!("a,from=test 1@{time}")]);
         assert_eq!((counts.scraped, counts.relabelled), (2, 1));
     }
-    let (_, _, ended) = scrape(&mut collector, 3000, "");
+    let (_, _, ended) = scrape_text(&mut collector, 3000, "");
     assert_eq!(ended, ["a,from=test stale@3000"]);
     collector.begin(4000);
     collector.report(&ScrapeReport::default(), &ScrapeCounts::default());
-    let reported = lines(&collector.written().0);
+    let reported = format_series(&collector.written().0);
     assert_eq!(reported.last().unwrap(), "up 0@4000");
 }
 
 #[test]
 fn failed_scrape_marks_all_series_stale() {
-    let mut collector = ScrapeCollector::new(settings());
-    let _ = scrape(&mut collector, 1000, "a 1\nb 2\n");
-    let (result, counts, lines) = scrape(&mut collector, 2000, "a 5\nb x\n");
+    let mut collector = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut collector, 1000, "a 1\nb 2\n");
+    let (result, counts, lines) = scrape_text(&mut collector, 2000, "a 5\nb x\n");
     assert!(result.unwrap_err().contains("line 2, column 3"));
     assert_eq!(lines, ["a stale@2000", "b stale@2000"]);
     assert_eq!((counts.scraped, counts.relabelled), (1, 1));
-    let (_, _, lines) = scrape(&mut collector, 3000, "b x\n");
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "b x\n");
     assert_eq!(lines, [""; 0], "the series are already stale");
-    let (_, counts, lines) = scrape(&mut collector, 4000, "a 7\n");
+    let (_, counts, lines) = scrape_text(&mut collector, 4000, "a 7\n");
     assert_eq!(lines, ["a 7@4000"]);
     assert_eq!(counts.added, 0, "it was in the last successful scrape");
 }
 
 #[test]
 fn handoff_marks_only_missing_series_stale() {
-    let mut old = ScrapeCollector::new(settings());
-    let _ = scrape(&mut old, 1000, "a 1\nb 1\ngone 1\n");
+    let mut old = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut old, 1000, "a 1\nb 1\ngone 1\n");
     let left = old.hand_off();
     assert_eq!(left.len(), 3);
 
-    let mut new = ScrapeCollector::new(settings());
+    let mut new = ScrapeCollector::new(default_settings());
     new.inherit(left.clone());
     assert_eq!(
         new.hand_off(),
@@ -204,31 +207,31 @@ fn handoff_marks_only_missing_series_stale() {
         "a target can move again before its first scrape"
     );
     new.inherit(left.clone());
-    let (_, _, lines) = scrape(&mut new, 2000, "a 2\nb 2\nc 2\n");
+    let (_, _, lines) = scrape_text(&mut new, 2000, "a 2\nb 2\nc 2\n");
     assert_eq!(
         lines,
         ["a 2@2000", "b 2@2000", "c 2@2000", "gone stale@2000"]
     );
-    let (_, _, lines) = scrape(&mut new, 3000, "a 3\nc 3\n");
+    let (_, _, lines) = scrape_text(&mut new, 3000, "a 3\nc 3\n");
     assert_eq!(lines, ["a 3@3000", "b stale@3000", "c 3@3000"]);
 
     // The handoff arrives after the first scrape.
-    let mut late = ScrapeCollector::new(settings());
-    let _ = scrape(&mut late, 2000, "a 2\nb 2\n");
+    let mut late = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut late, 2000, "a 2\nb 2\n");
     late.inherit(left.clone());
-    let (_, _, lines) = scrape(&mut late, 3000, "b 3\n");
+    let (_, _, lines) = scrape_text(&mut late, 3000, "b 3\n");
     assert_eq!(lines, ["a stale@3000", "b 3@3000", "gone stale@3000"]);
 
     // The target moves again before the next scrape: each series is handed off once.
-    let mut passing = ScrapeCollector::new(settings());
-    let _ = scrape(&mut passing, 2000, "a 2\nb 2\n");
+    let mut passing = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut passing, 2000, "a 2\nb 2\n");
     passing.inherit(left.clone());
     assert_eq!(passing.hand_off().len(), left.len());
 
     // The first scrape fails.
-    let mut failed = ScrapeCollector::new(settings());
+    let mut failed = ScrapeCollector::new(default_settings());
     failed.inherit(left);
-    let (_, _, lines) = scrape(&mut failed, 2000, "a x\n");
+    let (_, _, lines) = scrape_text(&mut failed, 2000, "a x\n");
     assert_eq!(lines, ["a stale@2000", "b stale@2000", "gone stale@2000"]);
 }
 
@@ -238,12 +241,13 @@ fn honor_timestamps_and_their_staleness() {
         let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_timestamps,
             track_timestamps,
-            ..settings()
+            ..default_settings()
         });
-        let (_, _, first) = scrape(&mut collector, 10_000, "a 1 5\n");
-        let (_, _, second) = scrape(&mut collector, 20_000, "");
+        let (_, _, first) = scrape_text(&mut collector, 10_000, "a 1 5\n");
+        let (_, _, second) = scrape_text(&mut collector, 20_000, "");
         (first, second)
     };
+
     let stamped = vec!["a 1@5000".to_owned()];
     assert_eq!(with(true, false), (stamped.clone(), vec![]));
     assert_eq!(
@@ -258,8 +262,9 @@ fn honor_timestamps_and_their_staleness() {
             vec!["a stale@20000".to_owned()]
         )
     );
-    let mut collector = ScrapeCollector::new(settings());
-    let (_, counts, lines) = scrape(&mut collector, 1000, "a 1 602\na 2\na 3\n");
+
+    let mut collector = ScrapeCollector::new(default_settings());
+    let (_, counts, lines) = scrape_text(&mut collector, 1000, "a 1 602\na 2\na 3\n");
     assert_eq!(
         lines,
         ["a 2@1000"],
@@ -275,7 +280,7 @@ fn honor_labels_resolves_conflicts() {
     let labels = |honor_labels| {
         let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_labels,
-            ..settings()
+            ..default_settings()
         });
         collector.begin(1);
         let mut parser = Parser::new(Format::Text, Options::default());
@@ -289,6 +294,7 @@ fn honor_labels_resolves_conflicts() {
             .map(|label| format!("{}={}", label.name, label.value))
             .collect::<Vec<_>>()
     };
+
     assert_eq!(
         labels(false),
         [
@@ -308,10 +314,10 @@ fn honor_labels_resolves_conflicts() {
 #[test]
 fn exceeded_limit_fails_the_scrape() {
     let with = |change: fn(&mut ScrapeLimits), text: &str| {
-        let mut settings = settings();
+        let mut settings = default_settings();
         change(&mut settings.limits);
         let mut collector = ScrapeCollector::new(settings);
-        scrape(&mut collector, 1000, text).0.unwrap_err()
+        scrape_text(&mut collector, 1000, text).0.unwrap_err()
     };
     assert!(with(|limits| limits.samples = 1, "a 1\nb 1\n").contains("sample_limit = 1"));
     assert!(with(|limits| limits.labels = 3, "a{b=\"c\"} 1\n").contains("label_limit is 3"));
@@ -321,36 +327,38 @@ fn exceeded_limit_fails_the_scrape() {
 
 #[test]
 fn lowered_limit_applies_to_cached_series() {
-    let mut collector = ScrapeCollector::new(settings());
-    scrape(&mut collector, 1000, "a{b=\"c\"} 1\n").0.unwrap();
-    let mut lower = settings();
+    let mut collector = ScrapeCollector::new(default_settings());
+    scrape_text(&mut collector, 1000, "a{b=\"c\"} 1\n")
+        .0
+        .unwrap();
+    let mut lower = default_settings();
     lower.limits.labels = 3;
     let mut collector = collector.resume(lower);
-    let (result, _, lines) = scrape(&mut collector, 2000, "a{b=\"c\"} 2\n");
+    let (result, _, lines) = scrape_text(&mut collector, 2000, "a{b=\"c\"} 2\n");
     assert!(result.unwrap_err().contains("label_limit is 3"));
     assert_eq!(lines, ["a,b=c stale@2000"]);
 }
 
 #[test]
 fn exemplars_are_forwarded_once() {
-    let mut collector = ScrapeCollector::new(settings());
+    let mut collector = ScrapeCollector::new(default_settings());
     let text = "a_total 1 # {t=\"x\"} 0.5 1\n";
-    let (_, _, lines) = scrape(&mut collector, 1000, text);
+    let (_, _, lines) = scrape_text(&mut collector, 1000, text);
     assert_eq!(lines, ["a_total 1@1000 # 0.5@1000"]);
-    let (_, _, lines) = scrape(&mut collector, 2000, text);
+    let (_, _, lines) = scrape_text(&mut collector, 2000, text);
     assert_eq!(lines, ["a_total 1@2000"]);
-    let (_, _, lines) = scrape(&mut collector, 3000, "a_total 1 # {t=\"y\"} 0.7 2.5\n");
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "a_total 1 # {t=\"y\"} 0.7 2.5\n");
     assert_eq!(lines, ["a_total 1@3000 # 0.7@2500"]);
-    let (_, _, lines) = scrape(&mut collector, 4000, "a_total 1 # {t=\"z\"} 0.7\n");
+    let (_, _, lines) = scrape_text(&mut collector, 4000, "a_total 1 # {t=\"z\"} 0.7\n");
     assert_eq!(lines, ["a_total 1@4000 # 0.7@4000"]);
-    let (_, _, lines) = scrape(&mut collector, 5000, "a_total 1 # {t=\"z\"} 0.7\n");
+    let (_, _, lines) = scrape_text(&mut collector, 5000, "a_total 1 # {t=\"z\"} 0.7\n");
     assert_eq!(lines, ["a_total 1@5000"]);
 }
 
 #[test]
 fn report_series_go_stale_with_the_target() {
-    let mut collector = ScrapeCollector::new(settings());
-    let (_, counts, _) = scrape(&mut collector, 1000, "a 1\n");
+    let mut collector = ScrapeCollector::new(default_settings());
+    let (_, counts, _) = scrape_text(&mut collector, 1000, "a 1\n");
     let report = ScrapeReport {
         is_up: true,
         seconds: 0.25,
@@ -360,9 +368,10 @@ fn report_series_go_stale_with_the_target() {
             body_bytes: 4.0,
         }),
     };
+
     collector.report(&report, &counts);
     assert_eq!(
-        lines(&collector.written().0),
+        format_series(&collector.written().0),
         [
             "scrape_body_size_bytes 4@1000",
             "scrape_duration_seconds 0.25@1000",
@@ -374,7 +383,8 @@ fn report_series_go_stale_with_the_target() {
             "up 1@1000",
         ]
     );
-    let ends = lines(&collector.leave(2000).0);
+
+    let ends = format_series(&collector.leave(2000).0);
     assert_eq!(ends.len(), 9);
     assert!(
         ends.iter().all(|line| line.ends_with(" stale@2000")),
@@ -398,12 +408,12 @@ fn classic_histograms_become_native_ones() {
         ScrapeCollector::new(CollectorSettings {
             to_native: true,
             keeps_classic,
-            ..settings()
+            ..default_settings()
         })
     };
     let mut collector = with(false);
     for time in [1000, 2000] {
-        let (_, counts, lines) = scrape(&mut collector, time, HISTOGRAM);
+        let (_, counts, lines) = scrape_text(&mut collector, time, HISTOGRAM);
         let exemplar = if time == 1000 { " # 0.5@1000" } else { "" };
         assert_eq!(
             lines,
@@ -418,15 +428,15 @@ fn classic_histograms_become_native_ones() {
             (2, 2, added)
         );
     }
-    let (_, _, lines) = scrape(&mut collector, 3000, "# TYPE g gauge\ng 1\n");
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "# TYPE g gauge\ng 1\n");
     assert_eq!(lines, ["g 1@3000", "h [stale 0 [] []]@3000"]);
     // An inconsistent histogram is dropped, and unrelated series are kept.
-    let wrong = HISTOGRAM.replace("h_count 3", "h_count 4");
-    let wrong = wrong.replace("h_sum 9", "h_sum 9\nh_other 5");
-    let (_, _, lines) = scrape(&mut collector, 4000, &wrong);
+    let inconsistent = HISTOGRAM.replace("h_count 3", "h_count 4");
+    let inconsistent = inconsistent.replace("h_sum 9", "h_sum 9\nh_other 5");
+    let (_, _, lines) = scrape_text(&mut collector, 4000, &inconsistent);
     assert_eq!(lines, ["g 1@4000", "h_other 5@4000"]);
 
-    let (_, counts, lines) = scrape(&mut with(true), 1000, HISTOGRAM);
+    let (_, counts, lines) = scrape_text(&mut with(true), 1000, HISTOGRAM);
     assert_eq!(counts.relabelled, 6);
     assert_eq!(lines.len(), 6);
     assert_eq!(lines[1], "h [3 -53 [1.0] [1, 1]]@1000 # 0.5@1000");
@@ -477,12 +487,12 @@ fn native_histogram_takes_precedence_over_conversion() {
         }
         let succeeded = collector.succeed();
         succeeded.map_err(|failure| failure.message)?;
-        Ok::<_, String>(lines(&collector.written().0))
+        Ok::<_, String>(format_series(&collector.written().0))
     };
     let both = CollectorSettings {
         to_native: true,
         keeps_classic: true,
-        ..settings()
+        ..default_settings()
     };
     let given = read(both, true).unwrap();
     let native: Vec<_> = given
@@ -492,7 +502,7 @@ fn native_histogram_takes_precedence_over_conversion() {
     assert_eq!(native, ["h [3 8 [] [1, 0, 0]]@1000"]);
     assert!(given.len() > 2, "{given:?}");
 
-    let mut coarse = settings();
+    let mut coarse = default_settings();
     coarse.limits.schema = 7;
     assert_eq!(
         read(coarse.clone(), false).unwrap(),
@@ -507,10 +517,10 @@ fn native_histogram_takes_precedence_over_conversion() {
 fn a_histogram_with_too_many_buckets_fails_the_scrape() {
     let mut settings = CollectorSettings {
         to_native: true,
-        ..settings()
+        ..default_settings()
     };
     settings.limits.buckets = 1;
-    let (result, _, lines) = scrape(&mut ScrapeCollector::new(settings), 1000, HISTOGRAM);
+    let (result, _, lines) = scrape_text(&mut ScrapeCollector::new(settings), 1000, HISTOGRAM);
     assert!(
         result
             .unwrap_err()
@@ -523,11 +533,11 @@ fn a_histogram_with_too_many_buckets_fails_the_scrape() {
 fn types_and_units_become_labels() {
     let mut collector = ScrapeCollector::new(CollectorSettings {
         type_labels: true,
-        ..settings()
+        ..default_settings()
     });
     let text = "# TYPE a_seconds gauge\n# UNIT a_seconds seconds\na_seconds{__type__=\"x\"} 1\n\
                 # TYPE b unknown\nb 2\n";
-    let (_, _, lines) = scrape(&mut collector, 1000, text);
+    let (_, _, lines) = scrape_text(&mut collector, 1000, text);
     let expected = [
         "b 2@1000",
         "a_seconds,__type__=gauge,__unit__=seconds 1@1000",
@@ -544,7 +554,7 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
     for honor_metadata in [false, true] {
         let mut collector = ScrapeCollector::new(CollectorSettings {
             honor_metadata,
-            ..settings()
+            ..default_settings()
         });
         collector.begin(1000);
         let mut parser = Parser::new(Format::OpenMetrics, Options::default());
@@ -553,6 +563,7 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
             collector.add_entry(&entry).unwrap();
         }
         collector.succeed().unwrap();
+
         let request = WriteRequest::decode(&collector.written().0[..]).unwrap();
         let origin = collector.origin();
         let family = origin.families.get("a").unwrap();
@@ -575,12 +586,12 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
 fn zero_sample_is_inserted_at_start_timestamp() {
     let mut collector = ScrapeCollector::new(CollectorSettings {
         zeros_since: Some(500),
-        ..settings()
+        ..default_settings()
     });
     let text = "# TYPE a counter\na_total 5\na_created 0.8\n# TYPE h histogram\n\
                 h_bucket{le=\"+Inf\"} 1\nh_count 1\nh_sum 2\nh_created 0.2\n\
                 # TYPE b counter\nb_total 1\n# TYPE g gauge\ng 1\n";
-    let (_, counts, lines) = scrape(&mut collector, 1000, text);
+    let (_, counts, lines) = scrape_text(&mut collector, 1000, text);
     assert_eq!(
         lines,
         [
@@ -594,23 +605,24 @@ fn zero_sample_is_inserted_at_start_timestamp() {
         "series that started earlier get no zero sample"
     );
     assert_eq!(counts.scraped, 6);
-    let (_, _, lines) = scrape(&mut collector, 2000, text);
+    let (_, _, lines) = scrape_text(&mut collector, 2000, text);
     assert_eq!(lines[0], "a_total 5@2000", "a start is marked once");
     let reset = text.replace("h_created 0.2", "h_created 2.5");
-    let (_, _, lines) = scrape(&mut collector, 3000, &reset);
+    let (_, _, lines) = scrape_text(&mut collector, 3000, &reset);
     assert_eq!(lines[4], "h_count 0@2500 1@3000");
 }
 
 #[test]
 fn failing_scrapes_do_not_accumulate_series() {
-    let (mut collector, value) = (ScrapeCollector::new(settings()), "v".repeat(100_000));
+    let mut collector = ScrapeCollector::new(default_settings());
+    let value = "v".repeat(100_000);
     for time in 1..=40 {
         let text = format!("m{time}{{a=\"{value}\"}} 1\ninvalid\n");
-        assert!(scrape(&mut collector, time, &text).0.is_err());
+        assert!(scrape_text(&mut collector, time, &text).0.is_err());
         collector.cache.wake();
         assert!(collector.memory_size() < FREE_GROWTH_BYTES);
     }
-    assert_eq!(scrape(&mut collector, 41, "m 1\n").0, Ok(()));
+    assert_eq!(scrape_text(&mut collector, 41, "m 1\n").0, Ok(()));
 }
 
 #[test]
@@ -618,11 +630,11 @@ fn converted_histograms_keep_their_start_timestamp() {
     let mut collector = ScrapeCollector::new(CollectorSettings {
         to_native: true,
         zeros_since: Some(0),
-        ..settings()
+        ..default_settings()
     });
     let text = "# TYPE h histogram\nh_bucket{le=\"+Inf\"} 2\nh_count 2\nh_sum 3\nh_created 4\n";
 
-    let (_, _, lines) = scrape(&mut collector, 9000, text);
+    let (_, _, lines) = scrape_text(&mut collector, 9000, text);
     assert!(
         lines[0].contains("@4000") && lines[0].contains("@9000"),
         "{lines:?}"

@@ -1,7 +1,7 @@
 //! The `adaptive` block, and the keys that it derives from spans.
 
 use engine::graph::ComponentError;
-use otelcol_shared::statements::{explain, pattern, report_failures, sentence};
+use otelcol_shared::statements::{join_errors, locate_errors, pattern, report_failures};
 use ottl::{EvalError, SpanEvaluator, SpanExpressions};
 use protos::Span;
 use support::rate_limited_log::RateLimitedLog;
@@ -44,7 +44,7 @@ impl AdaptiveBlock {
         let sources = self.key_sources();
         SpanExpressions::new(&sources, pattern)
             .map(drop)
-            .map_err(|errors| explain(&errors, &[("keys", &sources)]))
+            .map_err(|errors| locate_errors(&errors, &[("keys", &sources)]))
     }
 
     fn key_sources(&self) -> Vec<String> {
@@ -62,7 +62,7 @@ impl AdaptiveBlock {
             spans_per_second: self.spans_per_second,
             max_keys: self.max_keys as usize,
             expressions: SpanExpressions::new(&sources, pattern)
-                .map_err(|errors| sentence(&errors))?,
+                .map_err(|errors| join_errors(&errors))?,
             failures: RateLimitedLog::default(),
         })
     }

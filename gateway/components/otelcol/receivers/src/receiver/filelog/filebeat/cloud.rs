@@ -8,7 +8,7 @@ use http::Method;
 use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 
-use super::{text, without_empty};
+use super::{as_text, without_empty};
 
 /// Queries the cloud's metadata service at startup.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -104,7 +104,8 @@ impl MetadataService {
         let instance = self
             .json("latest/dynamic/instance-identity/document", headers)
             .await?;
-        let (directory, mut tags) = ("latest/meta-data/tags/instance", Value::Null);
+        let directory = "latest/meta-data/tags/instance";
+        let mut tags = Value::Null;
         let names = self.get(directory, headers).await.unwrap_or_default();
         for name in names.lines() {
             let value = self.get(&format!("{directory}/{name}"), headers).await;
@@ -140,9 +141,10 @@ impl MetadataService {
     async fn gcp(&self) -> Option<Value> {
         let path = "computeMetadata/v1/?recursive=true&alt=json";
         let all = self.json(path, &[("Metadata-Flavor", "Google")]).await?;
-        let (instance, project) = (&all["instance"], &all["project"]["projectId"]);
+        let instance = &all["instance"];
+        let project = &all["project"]["projectId"];
         let [zone, machine] =
-            ["zone", "machineType"].map(|key| text(&instance[key]).rsplit('/').next());
+            ["zone", "machineType"].map(|key| as_text(&instance[key]).rsplit('/').next());
         Some(json!({ "cloud": {
             "account": { "id": project },
             "project": { "id": project },

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
 use support::docker::DockerHost;
 
-use super::{dedot, elements, text, with_prefix, without_empty};
+use super::{array_elements, as_text, dedot_labels, with_prefix, without_empty};
 
 /// Lists the containers of a Docker daemon.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -40,34 +40,38 @@ impl DockerBlock {
         let containers = serde_json::to_value(containers)?;
         let entry = |it: &Value| {
             (
-                text(&it["Id"]).to_owned(),
-                Arc::new(metadata(it, first_run)),
+                as_text(&it["Id"]).to_owned(),
+                Arc::new(container_metadata(it, first_run)),
             )
         };
-        Ok(elements(&containers).map(entry).collect())
+        Ok(array_elements(&containers).map(entry).collect())
     }
 }
 
-fn metadata(summary: &Value, first_run: u64) -> ContainerMetadata {
-    let (id, image, labels) = (&summary["Id"], &summary["Image"], &summary["Labels"]);
-    let name = text(&summary["Names"][0]).trim_start_matches('/');
+fn container_metadata(summary: &Value, first_run: u64) -> ContainerMetadata {
+    let id = &summary["Id"];
+    let image = &summary["Image"];
+    let labels = &summary["Labels"];
+    let name = as_text(&summary["Names"][0]).trim_start_matches('/');
     let container = |labels: &Value| {
         without_empty(
             json!({ "id": id, "name": name, "image": { "name": image }, "labels": labels }),
         )
     };
     ContainerMetadata {
-        fields: json!({ "container": container(&dedot(labels)) }),
+        fields: json!({ "container": container(&dedot_labels(labels)) }),
         discovered: json!({
             "container": container(&Value::Null),
-            "docker": { "container": { "labels": dedot(labels) } },
+            "docker": { "container": { "labels": dedot_labels(labels) } },
         }),
         selectors: json!({
             "container": container(labels),
             "docker": { "container": { "id": id, "name": name, "image": image, "labels": labels } },
         }),
         hints: with_prefix(labels, "co.elastic.logs/"),
-        is_active: matches!(text(&summary["State"]), "running" | "restarting" | "paused")
-            || summary["Created"].as_u64() >= Some(first_run),
+        is_active: matches!(
+            as_text(&summary["State"]),
+            "running" | "restarting" | "paused"
+        ) || summary["Created"].as_u64() >= Some(first_run),
     }
 }

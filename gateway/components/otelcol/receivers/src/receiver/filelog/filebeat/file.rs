@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{
     super::{
-        legacy::{FINGERPRINT_BYTES, fingerprint},
+        legacy::{FINGERPRINT_BYTES, file_fingerprint},
         records::path_of,
     },
     ContainerProvider, FilebeatBlock, without_empty,
@@ -110,7 +110,7 @@ impl FileMetadataSource {
         Some(without_empty(json!({ "log": { "file": {
             "device_id": metadata.dev().to_string(),
             "inode": metadata.ino().to_string(),
-            "fingerprint": self.adds_fingerprint.then(|| fingerprint(&file)),
+            "fingerprint": self.adds_fingerprint.then(|| file_fingerprint(&file)),
         } } })))
     }
 }

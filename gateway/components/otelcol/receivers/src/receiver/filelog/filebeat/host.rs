@@ -43,7 +43,8 @@ pub(super) fn agent_fields(block: &FilebeatBlock) -> Value {
 }
 
 pub(super) fn host_fields(block: &FilebeatBlock, environment: &HostEnvironment) -> Value {
-    let (kernel, release) = (rustix::system::uname(), OsRelease::read(environment));
+    let kernel = rustix::system::uname();
+    let release = OsRelease::read(environment);
     let value = |name: &str| release.value(name).filter(|value| !value.is_empty());
     let related = ["ID", "ID_LIKE"]
         .map(|name| value(name).unwrap_or_default())
@@ -53,6 +54,7 @@ pub(super) fn host_fields(block: &FilebeatBlock, environment: &HostEnvironment) 
         let (_, rest) = version.as_deref()?.split_once('(')?;
         rest.strip_suffix(')').map(str::to_owned)
     });
+
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"]
         .iter()
         .find_map(|path| environment.file(path).ok());
@@ -61,10 +63,11 @@ pub(super) fn host_fields(block: &FilebeatBlock, environment: &HostEnvironment) 
         .iter()
         .any(|name| cgroups.contains(name));
     let name = (block.release() >= Some((8, 7))).then(|| hostname().to_lowercase());
+
     let os = json!({
         "type": "linux",
         "platform": value("ID"),
-        "family": related.split(' ').find_map(family).unwrap_or_default(),
+        "family": related.split(' ').find_map(os_family).unwrap_or_default(),
         "name": value("NAME"),
         "version": version,
         "codename": codename,
@@ -83,7 +86,7 @@ pub(super) fn host_fields(block: &FilebeatBlock, environment: &HostEnvironment) 
     } }))
 }
 
-fn family(platform: &str) -> Option<&'static str> {
+fn os_family(platform: &str) -> Option<&'static str> {
     match platform {
         "alpine" => Some("alpine"),
         "arch" => Some("arch"),

@@ -9,7 +9,7 @@ use kubernetes::{ApiServerConfig, explain, own_namespace};
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
 
-use super::{dedot, elements, host, text, with_prefix, without_empty};
+use super::{array_elements, as_text, dedot_labels, host, with_prefix, without_empty};
 
 const CONTROLLERS: [&str; 6] = [
     "CronJob",
@@ -76,11 +76,13 @@ impl KubernetesBlock {
                 kubeadm_cluster(&get_optional(&client, path).await?)
             }
         };
+
         let scope = match self.namespace.as_str() {
             "" => String::new(),
             namespace => format!("namespaces/{namespace}/"),
         };
-        let hostname = elements(&node["status"]["addresses"]).find(|it| it["type"] == "Hostname");
+        let hostname =
+            array_elements(&node["status"]["addresses"]).find(|it| it["type"] == "Hostname");
         Ok(PodLister {
             client,
             // With version 0, the API server responds from its cache.
@@ -91,7 +93,7 @@ impl KubernetesBlock {
                 "name": name,
                 "uid": node["metadata"]["uid"],
                 "hostname": hostname.map(|it| &it["address"]),
-                "labels": dedot(&node["metadata"]["labels"]),
+                "labels": dedot_labels(&node["metadata"]["labels"]),
             }),
             cluster,
             namespaces: HashMap::new(),
@@ -107,7 +109,7 @@ impl KubernetesBlock {
             && let Ok(namespace) = own_namespace()
         {
             let path = format!("namespaces/{namespace}/pods/{}", host::hostname());
-            name.push_str(text(
+            name.push_str(as_text(
                 &get_optional(client, &path).await?["spec"]["nodeName"],
             ));
         }
@@ -118,7 +120,7 @@ impl KubernetesBlock {
     }
 }
 
-async fn get(client: &Client, path: &str) -> Result<Value, kube::Error> {
+async fn get_object(client: &Client, path: &str) -> Result<Value, kube::Error> {
     let request = Request::get(format!("/api/v1/{path}")).body(Vec::new());
     client
         .request(request.map_err(kube::Error::HttpError)?)
@@ -127,7 +129,7 @@ async fn get(client: &Client, path: &str) -> Result<Value, kube::Error> {
 
 /// Returns null for an object that is missing or forbidden.
 async fn get_optional(client: &Client, path: &str) -> Result<Value, ComponentError> {
-    match get(client, path).await {
+    match get_object(client, path).await {
         Ok(object) => Ok(object),
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(Value::Null),
         Err(error) => Err(explain(&error).into()),
@@ -136,14 +138,15 @@ async fn get_optional(client: &Client, path: &str) -> Result<Value, ComponentErr
 
 fn kubeconfig_cluster(path: &str) -> Option<Value> {
     let file = serde_json::to_value(Kubeconfig::read_from(path).ok()?).ok()?;
-    let context = elements(&file["contexts"]).find(|it| it["name"] == file["current-context"])?;
+    let context =
+        array_elements(&file["contexts"]).find(|it| it["name"] == file["current-context"])?;
     let name = &context["context"]["cluster"];
-    let cluster = elements(&file["clusters"]).find(|it| it["name"] == *name)?;
+    let cluster = array_elements(&file["clusters"]).find(|it| it["name"] == *name)?;
     Some(json!({ "name": name, "url": cluster["cluster"]["server"] }))
 }
 
 fn kubeadm_cluster(config_map: &Value) -> Value {
-    let settings = text(&config_map["data"]["ClusterConfiguration"]);
+    let settings = as_text(&config_map["data"]["ClusterConfiguration"]);
     let [name, url] = ["clusterName:", "controlPlaneEndpoint:"].map(|key| {
         let value = settings.lines().find_map(|line| line.strip_prefix(key))?;
         Some(value.trim_matches([' ', '"', '\''])).filter(|value| !value.is_empty())
@@ -153,7 +156,7 @@ fn kubeadm_cluster(config_map: &Value) -> Value {
 
 impl PodLister {
     pub(super) async fn list(&mut self) -> Result<ContainerIndex, ComponentError> {
-        let pods = get(&self.client, &self.pods_path).await;
+        let pods = get_object(&self.client, &self.pods_path).await;
         let pods = pods.map_err(|error| explain(&error))?;
         let mut containers = ContainerIndex::new();
         for pod in pods["items"]
@@ -161,7 +164,7 @@ impl PodLister {
             .map(Vec::as_slice)
             .unwrap_or_default()
         {
-            let name = text(&pod["metadata"]["namespace"]);
+            let name = as_text(&pod["metadata"]["namespace"]);
             if !self.namespaces.contains_key(name) {
                 let namespace = get_optional(&self.client, &format!("namespaces/{name}")).await?;
                 self.namespaces.insert(name.to_owned(), namespace);
@@ -175,14 +178,14 @@ impl PodLister {
         let metadata = &pod["metadata"];
         let mut fields = json!({
             "pod": { "name": metadata["name"], "uid": metadata["uid"], "ip": pod["status"]["podIP"] },
-            "labels": dedot(&metadata["labels"]),
+            "labels": dedot_labels(&metadata["labels"]),
             "namespace": metadata["namespace"],
             "namespace_uid": namespace["uid"],
-            "namespace_labels": dedot(&namespace["labels"]),
+            "namespace_labels": dedot_labels(&namespace["labels"]),
             "node": self.node,
         });
-        for owner in elements(&metadata["ownerReferences"]) {
-            let kind = text(&owner["kind"]);
+        for owner in array_elements(&metadata["ownerReferences"]) {
+            let kind = as_text(&owner["kind"]);
             if owner["controller"] == true && CONTROLLERS.contains(&kind) {
                 fields[kind.to_lowercase()] = json!({ "name": owner["name"] });
             }
@@ -194,15 +197,18 @@ impl PodLister {
         let shared = self.pod_fields(pod, namespace);
         let annotations = [&namespace["annotations"], &pod["metadata"]["annotations"]];
         for (specs, statuses) in CONTAINER_LISTS {
-            for status in elements(&pod["status"][statuses]) {
-                let spec = elements(&pod["spec"][specs]).find(|it| it["name"] == status["name"]);
+            for status in array_elements(&pod["status"][statuses]) {
+                let spec =
+                    array_elements(&pod["spec"][specs]).find(|it| it["name"] == status["name"]);
                 // The previous instance may have started and crashed between two polls.
                 for instance in [status, &status["lastState"]["terminated"]] {
-                    if let Some((runtime, id)) = text(&instance["containerID"]).split_once("://") {
+                    if let Some((runtime, id)) = as_text(&instance["containerID"]).split_once("://")
+                    {
                         let mut fields = shared.clone();
                         fields["kubernetes"]["container"] = json!({ "name": status["name"] });
                         fields["container"] = json!({ "id": id, "runtime": runtime, "image": { "name": status["image"] } });
-                        let container = metadata(fields, spec.unwrap_or(status), annotations);
+                        let container =
+                            container_metadata(fields, spec.unwrap_or(status), annotations);
                         containers.insert(id.to_owned(), Arc::new(container));
                     }
                 }
@@ -212,7 +218,7 @@ impl PodLister {
 }
 
 /// Derives autodiscover's view of a container. `annotations` are those of its namespace and its pod.
-fn metadata(fields: Value, spec: &Value, annotations: [&Value; 2]) -> ContainerMetadata {
+fn container_metadata(fields: Value, spec: &Value, annotations: [&Value; 2]) -> ContainerMetadata {
     let mut discovered = fields.clone();
     discovered["container"]["image"]["name"] = spec["image"].clone();
     let mut selectors = fields["kubernetes"].clone();
@@ -225,7 +231,7 @@ fn metadata(fields: Value, spec: &Value, annotations: [&Value; 2]) -> ContainerM
     });
     selectors["namespace_annotations"] = annotations[0].clone();
     selectors["annotations"] = annotations[1].clone();
-    let own_prefix = format!("co.elastic.logs.{}/", text(&spec["name"]));
+    let own_prefix = format!("co.elastic.logs.{}/", as_text(&spec["name"]));
     let hints = ["co.elastic.logs/", own_prefix.as_str()]
         .into_iter()
         .flat_map(|prefix| annotations.map(|it| with_prefix(it, prefix)))

@@ -77,7 +77,8 @@ impl MetadataPoller {
     /// A provider that fails keeps its last containers.
     async fn poll(&mut self) {
         if self.cached.is_none_or(|time| time.elapsed() >= CACHE_TTL) {
-            let (block, environment) = (self.block.clone(), self.environment.clone());
+            let block = self.block.clone();
+            let environment = self.environment.clone();
             let read = move || {
                 (
                     host::agent_fields(&block),
@@ -89,6 +90,7 @@ impl MetadataPoller {
             }
             (self.cached, self.pods) = (Some(Instant::now()), None);
         }
+
         // The default Filebeat configuration has processors for both providers on every host.
         let required = self.block.autodiscover.as_ref().map(|it| it.provider);
         let mut failures = Vec::new();
@@ -97,15 +99,16 @@ impl MetadataPoller {
         {
             let list = Box::pin(docker.list(&self.environment, self.first_run));
             let listed = timeout(LIST_TIMEOUT, list).await.ok();
-            failures.extend(store("Docker", listed, &mut self.node.docker));
+            failures.extend(store_list("Docker", listed, &mut self.node.docker));
         }
         if let Some(kubernetes) = &self.block.kubernetes
             && (kubernetes.is_present() || required == Some(ContainerProvider::Kubernetes))
         {
             let list = Box::pin(list_pods(kubernetes, &mut self.pods));
             let listed = timeout(LIST_TIMEOUT, list).await.ok();
-            failures.extend(store("Kubernetes", listed, &mut self.node.kubernetes));
+            failures.extend(store_list("Kubernetes", listed, &mut self.node.kubernetes));
         }
+
         if failures != self.failures {
             let message = failures.join("; ");
             self.ctx.report(if failures.is_empty() {
@@ -131,7 +134,7 @@ async fn list_pods(
 }
 
 /// Stores a list, or returns why there is none. `listed` is `None` after a timeout.
-fn store(
+fn store_list(
     provider: &str,
     listed: Option<Result<ContainerIndex, ComponentError>>,
     stored: &mut Option<ContainerIndex>,

@@ -21,8 +21,8 @@ use tokio::{
 };
 
 use super::{
-    AutodiscoverBlock, FileInput, FileMetadataSource, FilebeatBlock, file::container_of,
-    poller::MetadataPoller, text,
+    AutodiscoverBlock, FileInput, FileMetadataSource, FilebeatBlock, as_text, file::container_of,
+    poller::MetadataPoller,
 };
 use crate::receiver::operators::json;
 
@@ -71,7 +71,8 @@ impl FileSelector {
     ) -> Result<Self, ComponentError> {
         let poller = MetadataPoller::new(block, ctx, first_run).await?;
         let (sender, latest) = watch::channel(Arc::new(poller.node.clone()));
-        let (wake, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let wake = Arc::new(Notify::new());
+        let mut task = JoinSet::new();
         task.spawn(poller.run(sender, wake.clone()));
         let operators = operators
             .iter()
@@ -96,7 +97,8 @@ impl FileSelector {
     /// Returns the files to read.
     pub(crate) fn select(&mut self, paths: Vec<String>) -> Vec<(String, Labels)> {
         let node = self.latest.borrow().clone();
-        let (mut previous, mut selected) = (std::mem::take(&mut self.files), Vec::new());
+        let mut previous = std::mem::take(&mut self.files);
+        let mut selected = Vec::new();
         for path in paths {
             let mut file = previous.remove(&path).unwrap_or_else(|| MatchedFile {
                 found: Instant::now(),
@@ -128,6 +130,7 @@ impl FileSelector {
         {
             return self.wake.notify_one();
         }
+
         let no_hints = Map::new();
         let mut hints = &no_hints;
         if let (Some(autodiscover), Some(condition)) = (autodiscover, &self.condition) {
@@ -138,7 +141,7 @@ impl FileSelector {
             if autodiscover.hints {
                 hints = &container.hints;
             }
-            let is_enabled = match hints.get("enabled").map(text) {
+            let is_enabled = match hints.get("enabled").map(as_text) {
                 Some("1" | "t" | "T" | "true" | "True" | "TRUE") => true,
                 Some("0" | "f" | "F" | "false" | "False" | "FALSE") => false,
                 _ => autodiscover.default_enabled,
@@ -148,6 +151,7 @@ impl FileSelector {
                 return;
             }
         }
+
         if file.hints.as_ref() != Some(hints) {
             file.hints = Some(hints.clone());
             let opened = self.add_input(path, hints).inspect_err(|error| {
@@ -163,7 +167,8 @@ impl FileSelector {
     }
 
     fn add_input(&self, path: &str, hints: &Map<String, Value>) -> Result<Labels, SettingError> {
-        let (mut labels, mut pipeline) = (Labels::default(), None);
+        let mut labels = Labels::default();
+        let mut pipeline = None;
         if hints.keys().any(|name| name != "enabled") {
             let mut operators = self.operators.clone();
             for hint in apply_hints(&mut operators, hints)? {

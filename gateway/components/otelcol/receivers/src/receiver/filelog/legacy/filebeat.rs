@@ -10,7 +10,11 @@ use serde_json::{Deserializer, Value};
 
 use super::{FileIdentity, LegacyPositions, rotated::FileKey};
 
-pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions) -> io::Result<()> {
+pub(super) fn read_registry(
+    path: &Path,
+    input_id: &str,
+    positions: &mut LegacyPositions,
+) -> io::Result<()> {
     let nested = path.join("filebeat");
     let path = if nested.is_dir() {
         nested.as_path()
@@ -20,7 +24,7 @@ pub(super) fn read(path: &Path, input_id: &str, positions: &mut LegacyPositions)
     let states = if path.is_file() {
         read_array(path, positions)?
     } else if path.join("log.json").try_exists()? {
-        replay(path, positions)?
+        replay_operations(path, positions)?
     } else if path.join("data.json").try_exists()? {
         read_array(&path.join("data.json"), positions)?
     } else {
@@ -73,7 +77,10 @@ fn read_array(path: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(S
 }
 
 /// Applies the operations to the latest checkpoint, up to the first that is incomplete.
-fn replay(directory: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(String, Value)>> {
+fn replay_operations(
+    directory: &Path,
+    positions: &mut LegacyPositions,
+) -> io::Result<Vec<(String, Value)>> {
     let mut checkpoint: Option<u64> = None;
     for entry in directory.read_dir()? {
         let name = entry?.file_name();
@@ -104,16 +111,15 @@ fn replay(directory: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(
 
 /// Adds the state of a `log` or `container` input. Returns `None` for other states.
 fn add_log_state(state: &Value, positions: &mut LegacyPositions) -> Option<()> {
-    let (path, offset) = (
-        state["source"].as_str()?.to_owned(),
-        state["offset"].as_u64()?,
-    );
+    let path = state["source"].as_str()?.to_owned();
+    let offset = state["offset"].as_u64()?;
     if state["identifier_name"] == "path" {
         positions.insert(FileIdentity::Path(path), offset);
         return Some(());
     }
     let file = &state["FileStateOS"];
-    let (inode, device) = (file["inode"].as_u64()?, file["device"].as_u64()?);
+    let inode = file["inode"].as_u64()?;
+    let device = file["device"].as_u64()?;
     positions.insert(FileIdentity::InodeOnDevice(inode, device), offset);
     positions.add_followed(&path, FileKey::Inode(inode), offset);
     positions.insert(FileIdentity::InodeAtPath(inode, path), offset);
@@ -132,6 +138,7 @@ fn add_filestream_state(
     if !input_id.is_empty() && id != input_id {
         return None;
     }
+
     let path = state["meta"]["source"].as_str()?.to_owned();
     let offset = state["cursor"]["offset"].as_u64().unwrap_or_default();
     // A container's stream may follow the identity.

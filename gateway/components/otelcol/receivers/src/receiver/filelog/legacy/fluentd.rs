@@ -8,12 +8,12 @@ use super::{FileIdentity, LegacyPositions, rotated::FileKey};
 /// The offset of a file that Fluentd no longer follows.
 const UNWATCHED: u64 = u64::MAX;
 
-pub(super) fn read(path: &Path, positions: &mut LegacyPositions) -> io::Result<()> {
+pub(super) fn read_positions(path: &Path, positions: &mut LegacyPositions) -> io::Result<()> {
     let bytes = positions.read_file(path)?;
     let text = String::from_utf8_lossy(&bytes);
     let text = text.trim_start_matches('\u{feff}').trim();
     // Fluentd also skips corrupt lines, which a crash can leave.
-    let entries: Vec<_> = text.lines().filter_map(entry).collect();
+    let entries: Vec<_> = text.lines().filter_map(parse_entry).collect();
     // A file that was emptied while Fluentd had it open contains only offsets, between zero bytes.
     let is_emptied = text
         .chars()
@@ -39,7 +39,7 @@ pub(super) fn read(path: &Path, positions: &mut LegacyPositions) -> io::Result<(
     Ok(())
 }
 
-fn entry(line: &str) -> Option<(&str, u64, u64)> {
+fn parse_entry(line: &str) -> Option<(&str, u64, u64)> {
     let mut fields = line.split('\t');
     let path = fields.next()?;
     let mut number = || u64::from_str_radix(fields.next()?, 16).ok();
@@ -56,7 +56,8 @@ mod tests {
     fn the_latest_offset_follows_a_renamed_file() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().display();
-        let (log, pos) = (format!("{directory}/a.1"), format!("{directory}/pos"));
+        let log = format!("{directory}/a.1");
+        let pos = format!("{directory}/pos");
         fs::write(&log, "1\n2\n3\n").unwrap();
         let inode = fs::metadata(&log).unwrap().ino();
         for (name, expected) in [
@@ -68,7 +69,7 @@ mod tests {
             let lines = [2, 4].map(|offset| format!("{directory}/{name}\t{offset}\t{inode:x}\n"));
             fs::write(&pos, lines.concat()).unwrap();
             let mut positions = LegacyPositions::default();
-            read(pos.as_ref(), &mut positions).unwrap();
+            read_positions(pos.as_ref(), &mut positions).unwrap();
             assert_eq!(positions.offset(&log), expected, "{name}");
         }
     }
@@ -84,7 +85,7 @@ mod tests {
             .set_modified(std::time::UNIX_EPOCH)
             .unwrap();
         let mut positions = LegacyPositions::default();
-        read(&pos, &mut positions).unwrap();
+        read_positions(&pos, &mut positions).unwrap();
         // Not every file system records when a file was created.
         let expected = log.metadata().unwrap().created().ok().map(|_| 0);
         assert_eq!(positions.offset(log.to_str().unwrap()), expected);
@@ -108,9 +109,9 @@ mod tests {
             )
             .unwrap();
             let mut positions = LegacyPositions::default();
-            read(pos.as_ref(), &mut positions).unwrap();
+            read_positions(pos.as_ref(), &mut positions).unwrap();
             assert_eq!(positions.offset(&log), expected);
         }
-        assert!(read(log.as_ref(), &mut LegacyPositions::default()).is_err());
+        assert!(read_positions(log.as_ref(), &mut LegacyPositions::default()).is_err());
     }
 }

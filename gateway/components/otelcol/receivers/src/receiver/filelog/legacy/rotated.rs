@@ -9,7 +9,7 @@ use std::{
 
 use tail::{FileSystem, HostFileSystem, ReadPosition};
 
-use super::{LegacyPositions, fingerprint, follows_line};
+use super::{LegacyPositions, file_fingerprint, follows_line};
 
 /// A file as the agent last saw it.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ fn read_keys(path: &Path) -> Vec<FileKey> {
         File::open(path)
             .ok()
             .as_ref()
-            .and_then(fingerprint)
+            .and_then(file_fingerprint)
             .map(FileKey::Fingerprint),
     );
     keys

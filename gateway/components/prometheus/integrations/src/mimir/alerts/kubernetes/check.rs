@@ -42,6 +42,7 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Com
     let has = |object: &Json, member: &str| {
         object.get(member).is_some() || object.get(format!("{member}_file")).is_some()
     };
+
     for (kind, members, common) in NEEDED {
         let is_common = global.is_some_and(|global| has(global, common));
         let mut configs = receiver[kind].as_array().into_iter().flatten();
@@ -56,11 +57,12 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Com
             .into());
         }
     }
+
     for (kind, configs) in receiver.as_object().into_iter().flatten() {
         for config in configs.as_array().into_iter().flatten() {
-            let is_wrong =
+            let is_invalid =
                 |member: &&str| config[member].as_str().is_some_and(|text| !is_url(text));
-            if let Some(member) = URLS.into_iter().find(is_wrong) {
+            if let Some(member) = URLS.into_iter().find(is_invalid) {
                 return Err(
                     format!("{kind}: {member} is not a valid http:// or https:// URL").into(),
                 );
@@ -164,12 +166,12 @@ pub(super) fn calendar(
             .or_else(|| word.parse().ok());
         number.filter(|number| (1..=12).contains(number))
     };
-    ranges("weekdays", weekdays, &|word| nth(WEEKDAYS, word))?;
-    ranges("months", months, &month)?;
-    ranges("years", years, &|word| word.parse().ok())
+    check_ranges("weekdays", weekdays, &|word| nth(WEEKDAYS, word))?;
+    check_ranges("months", months, &month)?;
+    check_ranges("years", years, &|word| word.parse().ok())
 }
 
-fn ranges(
+fn check_ranges(
     member: &str,
     ranges: &[String],
     number: &dyn Fn(&str) -> Option<usize>,

@@ -224,12 +224,13 @@ pub(super) fn merge(
         problems: BTreeMap::new(),
         read: Vec::new(),
     };
+
     let mut all = ConfigFragment::default();
     let global = common.get("global");
     let resources: BTreeMap<_, _> = resources.iter().collect();
-    for (place, resource) in resources {
+    for (key, resource) in resources {
         let reader = ReferenceResolver::new(namespace(&resource.metadata), find);
-        match part(resource, strategy, global, &reader) {
+        match convert_resource(resource, strategy, global, &reader) {
             Ok(part) => {
                 merged.count += 1;
                 all.routes.extend(part.routes);
@@ -237,10 +238,11 @@ pub(super) fn merge(
                 all.inhibit_rules.extend(part.inhibit_rules);
                 all.mute_time_intervals.extend(part.mute_time_intervals);
             }
-            Err(error) => drop(merged.problems.insert(place.clone(), error.to_string())),
+            Err(error) => drop(merged.problems.insert(key.clone(), error.to_string())),
         }
         merged.read.extend(reader.into_read());
     }
+
     let route = merged.config.get_mut("route").and_then(Json::as_object_mut);
     let route = route.ok_or("global_config needs a route")?;
     // Alerts pass through all resource routes, then the global ones.
@@ -248,6 +250,7 @@ pub(super) fn merge(
     let common = common.as_ref().and_then(Json::as_array);
     all.routes.extend(common.into_iter().flatten().cloned());
     route.insert("routes".to_owned(), all.routes.into());
+
     for (member, more) in [
         ("receivers", all.receivers),
         ("inhibit_rules", all.inhibit_rules),
@@ -262,14 +265,15 @@ pub(super) fn merge(
     Ok(merged)
 }
 
-fn part(
+fn convert_resource(
     resource: &AlertmanagerConfig,
     strategy: &MatcherStrategy,
     global: Option<&Json>,
     reader: &ReferenceResolver<'_>,
 ) -> Result<ConfigFragment, ComponentError> {
     let spec = kubernetes::spec::read::<AlertmanagerConfigSpec>(&resource.spec)?;
-    let (space, name) = (namespace(&resource.metadata), name(&resource.metadata));
+    let space = namespace(&resource.metadata);
+    let name = name(&resource.metadata);
     let own = |inner: &str| match inner {
         "" => String::new(),
         inner => format!("{space}/{name}/{inner}"),
@@ -291,7 +295,7 @@ fn part(
             matchers.iter().try_for_each(AlertMatcher::check)?;
             matchers.extend(fence.clone().filter(|fence| !matchers.contains(fence)));
         }
-        part.inhibit_rules.push(written(&rule)?);
+        part.inhibit_rules.push(to_json(&rule)?);
     }
     let Some(mut route) = spec.route else {
         return Ok(part);
@@ -304,7 +308,7 @@ fn part(
         if !receivers.insert(inner) {
             return Err(format!("duplicate receiver name {inner:?}").into());
         }
-        let converted = receivers::convert(receiver, own(inner), reader);
+        let converted = receivers::convert_receiver(receiver, own(inner), reader);
         let converted = converted.map_err(|why| format!("receiver {inner:?}: {why}"))?;
         check::receiver(&converted, global).map_err(|why| format!("receiver {inner:?}: {why}"))?;
         part.receivers.push(converted);
@@ -320,7 +324,7 @@ fn part(
     route.finish(&receivers, &intervals, &own)?;
     route.matchers.extend(fence);
     route.r#continue = true;
-    part.routes.push(written(&route)?);
+    part.routes.push(to_json(&route)?);
     for mut interval in spec.mute_time_intervals {
         let checked = interval
             .time_intervals
@@ -328,7 +332,7 @@ fn part(
             .try_for_each(TimePeriod::check);
         checked.map_err(|why| format!("time interval {:?}: {why}", interval.name))?;
         interval.name = own(&interval.name);
-        part.mute_time_intervals.push(written(&interval)?);
+        part.mute_time_intervals.push(to_json(&interval)?);
     }
     Ok(part)
 }
@@ -347,6 +351,7 @@ impl AlertRoute {
         self.receiver = own(&self.receiver);
         self.matchers.iter().try_for_each(AlertMatcher::check)?;
         check::group_by(&self.group_by)?;
+
         for (name, time) in [
             ("groupWait", &mut self.group_wait),
             ("groupInterval", &mut self.group_interval),
@@ -356,6 +361,7 @@ impl AlertRoute {
             time.iter()
                 .try_for_each(|time| check::duration(name, time))?;
         }
+
         let both = [
             &mut self.mute_time_intervals,
             &mut self.active_time_intervals,
@@ -385,14 +391,15 @@ impl AlertMatcher {
 
 impl TimePeriod {
     fn check(&self) -> Result<(), ComponentError> {
-        let (mut times, mut days) = (self.times.iter(), self.days_of_month.iter());
+        let mut times = self.times.iter();
+        let mut days = self.days_of_month.iter();
         times.try_for_each(|range| check::times(&range.start_time, &range.end_time))?;
         days.try_for_each(|range| check::days(range.start, range.end))?;
         check::calendar(&self.weekdays, &self.months, &self.years)
     }
 }
 
-fn written(value: &impl Serialize) -> Result<Json, ComponentError> {
+fn to_json(value: &impl Serialize) -> Result<Json, ComponentError> {
     serde_json::to_value(value).map_err(ComponentError::from)
 }
 
@@ -406,7 +413,7 @@ mod tests {
 
     use super::*;
 
-    fn find(reference: &ObjectReference) -> ReferenceState {
+    fn find_reference(reference: &ObjectReference) -> ReferenceState {
         let texts = [("url", "http://hook \n"), ("password", "hidden")];
         let texts = texts.map(|(key, text)| (key.to_owned(), Secret::new(text.to_owned())));
         Some(Arc::new(match reference.name.as_str() {
@@ -415,7 +422,7 @@ mod tests {
         }))
     }
 
-    fn merged(specs: &[(&str, Json)], strategy: &MatcherStrategy) -> MergedConfig {
+    fn merge_specs(specs: &[(&str, Json)], strategy: &MatcherStrategy) -> MergedConfig {
         let resources = specs.iter().map(|(name, spec)| {
             let metadata = json!({ "name": name, "namespace": "shop" });
             let resource = json!({ "metadata": metadata, "spec": spec });
@@ -426,7 +433,7 @@ mod tests {
             "route": { "receiver": "null", "routes": [{ "receiver": "null" }] },
             "receivers": [{ "name": "null" }],
         });
-        merge(&common, &resources.collect(), strategy, &find).unwrap()
+        merge(&common, &resources.collect(), strategy, &find_reference).unwrap()
     }
 
     #[test]
@@ -458,7 +465,8 @@ mod tests {
                 "times": [{ "startTime": "22:00", "endTime": "24:00" }], "daysOfMonth": [{ "start": 1, "end": -1 }],
             }] }],
         });
-        let merged = merged(&[("web", spec)], &MatcherStrategy::OnNamespace);
+
+        let merged = merge_specs(&[("web", spec)], &MatcherStrategy::OnNamespace);
         assert_eq!(merged.problems, BTreeMap::new());
         assert_eq!(
             merged.config,
@@ -515,6 +523,7 @@ mod tests {
         let receiver = |more| with("/receivers/0", more);
         let times = |more| with("/muteTimeIntervals/0/timeIntervals/0", more);
         let hidden = json!({ "name": "login", "key": "password" });
+
         for (spec, words) in [
             (
                 receiver(json!({ "slackConfigs": [{ "apiURL": hidden }] })),
@@ -560,7 +569,7 @@ mod tests {
             let fine = times(
                 json!({ "weekdays": ["Monday:friday"], "months": ["1:march"], "years": ["2026"] }),
             );
-            let merged = merged(&[("bad", spec), ("fine", fine)], &MatcherStrategy::None);
+            let merged = merge_specs(&[("bad", spec), ("fine", fine)], &MatcherStrategy::None);
             let problems: Vec<&String> = merged.problems.values().collect();
             assert!(
                 merged.count == 1 && problems[0].contains(words),
@@ -599,7 +608,8 @@ mod tests {
                 json!({ "route": {}, "receivers": [{ "name": "a" }, { "name": "a" }] }),
             ),
         ];
-        let merged = merged(&specs, &MatcherStrategy::None);
+
+        let merged = merge_specs(&specs, &MatcherStrategy::None);
         let routes =
             json!([{ "receiver": "shop/good/a", "continue": true }, { "receiver": "null" }]);
         assert_eq!(merged.config["route"]["routes"], routes);

@@ -24,7 +24,7 @@ const MAPS: [&str; 3] = ["attributes", "endpointParams", "proxyConnectHeader"];
 ///
 /// # Errors
 /// If a referenced Secret or ConfigMap cannot be read.
-pub(super) fn convert(
+pub(super) fn convert_receiver(
     receiver: &Map<String, Json>,
     name: String,
     reader: &ReferenceResolver<'_>,
@@ -33,20 +33,20 @@ pub(super) fn convert(
     for (kind, configs) in receiver.iter().filter(|(member, _)| *member != "name") {
         let configs = configs.as_array().into_iter().flatten();
         let configs = configs.map(|config| {
-            let config = object(config.as_object(), reader)?;
-            Ok(Json::Object(special(kind, config)))
+            let config = convert_object(config.as_object(), reader)?;
+            Ok(Json::Object(apply_special_cases(kind, config)))
         });
         let configs: Result<Vec<Json>, ComponentError> = configs.collect();
         let configs = configs.context(kind)?;
         if !configs.is_empty() {
-            converted.insert(snake(kind), configs.into());
+            converted.insert(to_snake_case(kind), configs.into());
         }
     }
     Ok(converted.into())
 }
 
 /// Applies conversions specific to one receiver type.
-fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
+fn apply_special_cases(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
     let mut rename = |from: &str, to: &str| {
         if let Some(value) = config.remove(from) {
             config.insert(to.to_owned(), value);
@@ -78,14 +78,14 @@ fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
 }
 
 /// Converts an object, omitting empty values because they would override defaults.
-fn object(
+fn convert_object(
     members: Option<&Map<String, Json>>,
     reader: &ReferenceResolver<'_>,
 ) -> Result<Map<String, Json>, ComponentError> {
     let mut converted = Map::new();
     for (name, member) in members.into_iter().flatten() {
-        let to = snake(name);
-        let is_said = |member: &Json| match member {
+        let to = to_snake_case(name);
+        let is_set = |member: &Json| match member {
             Json::Null => false,
             Json::String(text) => !text.is_empty(),
             _ => true,
@@ -93,13 +93,15 @@ fn object(
         let member = match member {
             Json::Object(members) if MAPS.contains(&name.as_str()) => {
                 let members = members.iter();
-                let members = members.map(|(name, it)| Ok((name.clone(), value(it, reader)?)));
+                let members =
+                    members.map(|(name, it)| Ok((name.clone(), convert_value(it, reader)?)));
                 members
                     .collect::<Result<Map<_, _>, ComponentError>>()?
                     .into()
             }
-            _ => value(member, reader).context(name)?,
+            _ => convert_value(member, reader).context(name)?,
         };
+
         match member {
             // Secrets created with `echo` end in a newline.
             Json::String(text) if to.ends_with("url") => {
@@ -108,14 +110,14 @@ fn object(
                     converted.insert(to, text.into());
                 }
             }
-            member if is_said(&member) => drop(converted.insert(to, member)),
+            member if is_set(&member) => drop(converted.insert(to, member)),
             _ => {}
         }
     }
     Ok(converted)
 }
 
-fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, ComponentError> {
+fn convert_value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, ComponentError> {
     match value {
         Json::Object(members) if members.contains_key("key") => {
             let key = KeySelector::deserialize(value).map_err(|error| error.to_string())?;
@@ -130,17 +132,17 @@ fn value(value: &Json, reader: &ReferenceResolver<'_>) -> Result<Json, Component
             Ok(text.map_or(Json::Null, |text| text.expose().into()))
         }
         Json::Object(members) if members.is_empty() => Ok(Json::Null),
-        Json::Object(members) => object(Some(members), reader).map(Json::Object),
-        Json::Array(values) => match pairs(values) {
+        Json::Object(members) => convert_object(Some(members), reader).map(Json::Object),
+        Json::Array(values) => match pairs_to_object(values) {
             Some(pairs) => Ok(pairs.into()),
-            None => values.iter().map(|it| self::value(it, reader)).collect(),
+            None => values.iter().map(|it| convert_value(it, reader)).collect(),
         },
         _ => Ok(value.clone()),
     }
 }
 
 /// Converts a list of name-value pairs to the object that Alertmanager expects.
-fn pairs(values: &[Json]) -> Option<Map<String, Json>> {
+fn pairs_to_object(values: &[Json]) -> Option<Map<String, Json>> {
     let pair = |value: &Json| {
         let key = value.get("key")?.as_str()?.to_owned();
         Some((key, value.get("value")?.clone()))
@@ -152,7 +154,7 @@ fn pairs(values: &[Json]) -> Option<Map<String, Json>> {
 }
 
 /// `apiURL` is `api_url`.
-fn snake(name: &str) -> String {
+fn to_snake_case(name: &str) -> String {
     if let Some((_, exception)) = EXCEPTIONS.iter().find(|(from, _)| *from == name) {
         return (*exception).to_owned();
     }
