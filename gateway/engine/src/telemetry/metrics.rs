@@ -157,7 +157,7 @@ impl MetricsRegistry {
                 .collect()
         };
         for shared in components {
-            text::encode_registry(&mut text, &Self { shared }.lock().registry)?;
+            text::encode_registry(&mut text, &shared.lock().registry)?;
         }
 
         let mut page = group_by_family(&text);
