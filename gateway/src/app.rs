@@ -383,7 +383,7 @@ fn log_reload(loaded: &ReloadSummary, message: &str) {
         started = loaded.started.len(),
         replaced = loaded.replaced.len(),
         stopped = loaded.stopped.len(),
-        kept = loaded.kept,
+        kept = loaded.unchanged,
         "{message}"
     );
 }

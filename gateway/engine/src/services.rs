@@ -179,7 +179,7 @@ impl Services {
     }
 
     /// The WAL, if it has been opened.
-    pub fn opened_log(&self) -> Option<&wal::Wal> {
+    pub fn opened_wal(&self) -> Option<&wal::Wal> {
         self.shared.wal.get()
     }
 
@@ -207,7 +207,7 @@ impl Services {
     }
 
     /// Sets the storage directory.
-    pub fn keep_in(&self, directory: PathBuf) {
+    pub fn set_storage(&self, directory: PathBuf) {
         self.shared.ledger.restore_pauses(&directory);
         self.shared.tenants.restore_usage(&directory);
         let already = self.shared.storage.set(directory).is_err();
@@ -286,7 +286,7 @@ impl Services {
     }
 
     /// Tracks which components recent traces passed through.
-    pub fn trail(&self) -> &TraceTracker {
+    pub fn trace_tracker(&self) -> &TraceTracker {
         &self.shared.trace_tracker
     }
 

@@ -129,7 +129,7 @@ pub struct SamplerQuery {
     /// The trace ID.
     pub trace: TraceId,
     /// The channel for the response.
-    pub answer: oneshot::Sender<Option<SamplingDecision>>,
+    pub reply: oneshot::Sender<Option<SamplingDecision>>,
 }
 
 /// What is known about a trace.
@@ -161,7 +161,7 @@ impl TraceTracker {
     }
 
     /// Registers a sampler, which receives queries until it drops the receiver.
-    pub fn decider(&self, component: &Arc<str>) -> mpsc::Receiver<SamplerQuery> {
+    pub fn register_sampler(&self, component: &Arc<str>) -> mpsc::Receiver<SamplerQuery> {
         let (sender, receiver) = mpsc::channel(1);
         let mut deciders = self.shared.deciders();
         deciders.retain(|(_, known)| !known.is_closed());
@@ -175,7 +175,7 @@ impl TraceTracker {
             let (reply, response) = oneshot::channel();
             let query = SamplerQuery {
                 trace: *trace,
-                answer: reply,
+                reply,
             };
             let exchange = async {
                 decider.send(query).await.ok()?;
@@ -405,14 +405,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn samplers_are_queried() {
         let tracker = TraceTracker::default();
-        let mut knows = tracker.decider(&Arc::from("knows"));
-        let _silent = tracker.decider(&Arc::from("silent"));
-        drop(tracker.decider(&Arc::from("gone")));
+        let mut knows = tracker.register_sampler(&Arc::from("knows"));
+        let _silent = tracker.register_sampler(&Arc::from("silent"));
+        drop(tracker.register_sampler(&Arc::from("gone")));
         let decision = SamplingDecision::Kept("policy x".to_owned());
         let respond = async {
             let query = knows.recv().await.unwrap();
             assert_eq!(query.trace, [7; 16]);
-            query.answer.send(Some(decision.clone())).unwrap();
+            query.reply.send(Some(decision.clone())).unwrap();
         };
         let (trace, ()) = tokio::join!(tracker.search(&[7; 16]), respond);
         let expected: [(Arc<str>, Option<SamplingDecision>); 2] = [

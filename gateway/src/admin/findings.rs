@@ -45,7 +45,7 @@ pub(super) async fn collect_findings(app: &App, id: &TraceId) -> Vec<TraceFindin
     let services = app.services();
     let wal = services.wal().clone();
     let (trace, dead_lettered, views) = tokio::join!(
-        services.trail().search(id),
+        services.trace_tracker().search(id),
         search::dead_lettered(&wal, id),
         app.components()
     );

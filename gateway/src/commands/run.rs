@@ -137,7 +137,7 @@ async fn run_gateway(
         services.require_request_ids();
     }
     warn_if_ephemeral(&options.storage);
-    services.keep_in(options.storage.clone());
+    services.set_storage(options.storage.clone());
 
     let result = tokio::select! {
         joined = join_cluster(&options, &services) => joined,

@@ -42,7 +42,7 @@ impl Gateway {
         let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
         let log = wal::Options::new(folder.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
-        services.keep_in(folder.path().to_owned());
+        services.set_storage(folder.path().to_owned());
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();
         let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);

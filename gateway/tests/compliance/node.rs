@@ -30,7 +30,7 @@ impl TestNode {
         let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
         let log = wal::Options::new(folder.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
-        services.keep_in(folder.path().to_owned());
+        services.set_storage(folder.path().to_owned());
         Self {
             engine: Engine::new(*REGISTRY, Stability::Experimental, services.clone()),
             services,

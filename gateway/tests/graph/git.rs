@@ -16,7 +16,7 @@ const FILE: &str = "modules/lib.alloy";
 /// An engine that stores fetched files in this directory.
 fn keeping(folder: &Path) -> Arc<Engine> {
     let services = services();
-    services.keep_in(folder.join("data"));
+    services.set_storage(folder.join("data"));
     let engine = Engine::new(TABLE, Stability::GenerallyAvailable, services);
     Arc::new(engine)
 }
@@ -161,7 +161,7 @@ async fn unreachable_repository_keeps_cached_module() {
     engine.stop().await;
     // The last pulled files are available after a restart.
     let services = services();
-    services.keep_in(folder.path().join("data"));
+    services.set_storage(folder.path().join("data"));
     let engine = Arc::new(Engine::new(TABLE, Stability::GenerallyAvailable, services));
     load(&engine, &text).await;
     let _following = ExportPropagation::of(&engine);

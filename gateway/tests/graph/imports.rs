@@ -116,7 +116,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     }
     // A reload in the meantime uses the last valid module.
     let loaded = load(&engine, &text).await;
-    assert_eq!(loaded.kept, 3);
+    assert_eq!(loaded.unchanged, 3);
     fs::remove_file(&path).unwrap();
     let gone = becomes(&engine, import, HealthState::Unhealthy).await;
     assert!(!gone.is_empty());

@@ -45,12 +45,12 @@ async fn custom_component_contents_are_part_of_the_graph() {
     // Only one nested component's argument has changed.
     let loaded = load(&engine, &text.replace("\"one\"", "\"two\"")).await;
     assert_eq!(names(&loaded.replaced), ["pipe.m1/test.sink.in"]);
-    assert_eq!(loaded.kept, 3);
+    assert_eq!(loaded.unchanged, 3);
     assert_eq!(seen("pipe.m1/test.sink.in").notes, ["one", "two"]);
     port.consume(batch(1)).await.unwrap();
 
     let loaded = load(&engine, "test.sink \"m1\" { }").await;
-    assert_eq!((loaded.kept, loaded.stopped.len()), (1, 3));
+    assert_eq!((loaded.unchanged, loaded.stopped.len()), (1, 3));
     engine.stop().await;
 }
 
@@ -326,7 +326,7 @@ async fn error_in_custom_component_fails_the_load() {
     );
     // As in Alloy, a load does not check unused declarations.
     let unused = format!("{text}\ndeclare \"other\" {{ test.snk \"x\" {{ }} }}");
-    assert_eq!(load(&engine, &unused).await.kept, 2);
+    assert_eq!(load(&engine, &unused).await.unchanged, 2);
     engine.stop().await;
 }
 

@@ -38,7 +38,7 @@ pub(crate) const TABLE: &[Definition] = &[
     ),
     Definition::fetching::<remote::s3::Component>("remote.s3", Stability::GenerallyAvailable),
     Definition::fetching::<remote::vault::Component>("remote.vault", Stability::GenerallyAvailable),
-    Definition::component::<FileReader>("test.reader", Stability::GenerallyAvailable).patient(),
+    Definition::component::<FileReader>("test.reader", Stability::GenerallyAvailable).deferrable(),
     Definition::component::<TestSink>("test.sink", Stability::GenerallyAvailable),
     Definition::component::<TestSource>("test.source", Stability::GenerallyAvailable),
     Definition::component::<TextExporter>("test.text", Stability::GenerallyAvailable),

@@ -31,7 +31,7 @@ async fn a_reload_touches_only_what_changed() {
     let second = first.replace("\"one\"", "\"other\"");
     let loaded = load(&engine, &second).await;
     assert_eq!(
-        (names(&loaded.replaced), loaded.kept),
+        (names(&loaded.replaced), loaded.unchanged),
         (vec!["test.sink.r1"], 2)
     );
     eventually(async || seen("test.sink.r1").running == 2).await;
@@ -47,7 +47,7 @@ async fn a_reload_touches_only_what_changed() {
 
     let third = "test.sink \"r2\" { note = \"two\" }";
     let loaded = load(&engine, third).await;
-    assert_eq!((loaded.stopped.len(), loaded.kept), (2, 1));
+    assert_eq!((loaded.stopped.len(), loaded.unchanged), (2, 1));
     eventually(async || seen("test.sink.r1").stopped == 2).await;
     assert_eq!(seen("test.sink.r2").running, 1);
     engine.stop().await;

@@ -35,7 +35,7 @@ async fn large_reload_restarts_only_changed_components() {
     let began = Instant::now();
     let loaded = load(&engine, &configuration("42")).await;
     let first = began.elapsed();
-    assert_eq!((loaded.started.len(), loaded.kept), (500, 0));
+    assert_eq!((loaded.started.len(), loaded.unchanged), (500, 0));
 
     let began = Instant::now();
     let loaded = load(&engine, &configuration("other")).await;
@@ -43,14 +43,14 @@ async fn large_reload_restarts_only_changed_components() {
     let changed = ["four.scale42/test.text.t", "four.scale42/test.sink.a"];
     assert_eq!(names(&loaded.replaced), changed);
     assert_eq!(
-        (loaded.started.len(), loaded.stopped.len(), loaded.kept),
+        (loaded.started.len(), loaded.stopped.len(), loaded.unchanged),
         (0, 0, 498)
     );
 
     let began = Instant::now();
     let loaded = load(&engine, &configuration("other")).await;
     let same = began.elapsed();
-    assert_eq!((loaded.replaced.len(), loaded.kept), (0, 500));
+    assert_eq!((loaded.replaced.len(), loaded.unchanged), (0, 500));
     eventually(async || seen("four.scale42/test.sink.a").running == 2).await;
     assert_eq!(seen("four.scale42/test.sink.b").built, 1);
     println!("500 components: first load {first:?}, one changed {one:?}, nothing changed {same:?}");

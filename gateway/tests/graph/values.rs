@@ -54,7 +54,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     eventually(async || seen(user).notes.len() == 3).await;
     assert_eq!(seen(user).notes, ["one\n/a", "two/a", "two/b"]);
     // An unchanged component is not fetched again.
-    assert_eq!(load(&engine, &text).await.kept, 3);
+    assert_eq!(load(&engine, &text).await.unchanged, 3);
     engine.stop().await;
 }
 

@@ -75,7 +75,7 @@ impl graph::Component for Component {
         } = arguments;
         Ok(Self {
             settings: LogSettings { level, format },
-            own: SelfTelemetryForwarder::new(&ctx, fanout(&write_to).of(&ctx)),
+            own: SelfTelemetryForwarder::new(&ctx, fanout(&write_to).for_component(&ctx)),
             ctx,
         })
     }
@@ -90,7 +90,7 @@ impl graph::Component for Component {
         if self.own.is_empty() {
             stop.cancelled().await;
         } else {
-            self.forward(&logs.lines().want(), &stop).await;
+            self.forward(&logs.lines().subscribe(), &stop).await;
         }
         logs.apply(LogSettings::default());
         Ok(())

@@ -96,7 +96,7 @@ impl graph::Component for Component {
             remote.uri()?;
         }
         Ok(Self {
-            own: SelfTelemetryForwarder::new(&ctx, Fanout::new(ports).of(&ctx)),
+            own: SelfTelemetryForwarder::new(&ctx, Fanout::new(ports).for_component(&ctx)),
             endpoint: SpanEndpoint::from_environment()?,
             arguments,
             ctx,
@@ -143,7 +143,7 @@ impl Component {
     /// Records and forwards spans until stopped, then flushes the remaining ones.
     async fn forward(&self, sampling: Box<Sampling>, stop: &CancellationToken) {
         let spans = self.ctx.services().logs().spans();
-        let mut wanted = spans.want(sampling);
+        let mut wanted = spans.subscribe(sampling);
         let mut taken = Vec::new();
         loop {
             tokio::select! {

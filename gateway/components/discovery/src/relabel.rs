@@ -109,7 +109,7 @@ fn relabel_targets(
     let mut previous = std::mem::take(cache);
     let mut output = Vec::new();
     for target in targets {
-        let identity = target.place();
+        let identity = target.allocation_id();
         let entry = previous.remove(&identity);
         let entry = entry.or_else(|| cache.get(&identity).cloned());
         let entry = entry.unwrap_or_else(|| (target.clone(), relabel(target)));
@@ -157,7 +157,10 @@ mod tests {
             &[targets[0].clone(), target("c", "other")],
             &mut cache,
         );
-        assert_eq!((again.len(), again[0].place()), (1, first[0].place()));
+        assert_eq!(
+            (again.len(), again[0].allocation_id()),
+            (1, first[0].allocation_id())
+        );
         assert_eq!(cache.len(), 2);
         assert_eq!(
             relabel_targets(&RelabelRules::default(), &targets, &mut cache),

@@ -308,7 +308,10 @@ impl graph::Component for Component {
             blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,
-            outputs: TenantAssigner::new(&ctx, Arc::new(fanout(&arguments.forward_to).of(&ctx))),
+            outputs: TenantAssigner::new(
+                &ctx,
+                Arc::new(fanout(&arguments.forward_to).for_component(&ctx)),
+            ),
             ctx,
         })
     }

@@ -112,7 +112,7 @@ impl Processor for SecretRedactor {
     const DROP_REASON: &'static str = "processing_timeout";
 
     fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(ctx))
+        Box::new(fanout(&arguments.forward_to).for_component(ctx))
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {

@@ -30,6 +30,6 @@ pub static TABLE: &[Definition] = &[
     component::<source::kubernetes::Component>("loki.source.kubernetes"),
     component::<source::kubernetes_events::Component>("loki.source.kubernetes_events"),
     component::<source::podlogs::Component>("loki.source.podlogs"),
-    component::<source::syslog::Component>("loki.source.syslog").patient(),
+    component::<source::syslog::Component>("loki.source.syslog").deferrable(),
     component::<write::Component>("loki.write").serves_in_tests(),
 ];

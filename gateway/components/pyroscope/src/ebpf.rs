@@ -380,7 +380,10 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         }
-        let output = ScrapeOutput::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
+        let output = ScrapeOutput::new(
+            &self.ctx,
+            fanout(&self.arguments.forward_to).for_component(&self.ctx),
+        );
         // Forwarding has one interval to finish; further snapshots are dropped, not queued.
         let (sender, mut receiver) = mpsc::channel(1);
         let this = self.clone();

@@ -94,7 +94,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let http = &self.arguments.http;
         let tenant = self.arguments.tenant.as_ref();
-        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let push_ingest = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
         http.serve(&self.ctx, IngestService { push_ingest }, stop)
             .await

@@ -163,7 +163,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
-        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let job = Arc::new(ProfileScrapeJob::new(
             self.client.clone(),
             outputs,

@@ -70,7 +70,7 @@ impl PipelineRefused {
 impl SourceOutput {
     /// Creates the output from a component to Loki receivers.
     pub fn new(ctx: &ComponentContext, forward_to: &[LogsReceiver]) -> Self {
-        Self::to(ctx, fanout(forward_to).of(ctx))
+        Self::to(ctx, fanout(forward_to).for_component(ctx))
     }
 
     /// Creates the output from a component to any consumers.
@@ -223,7 +223,7 @@ impl SourceOutput {
                 Box::pin(self.admit(with.clone(), batch, attached)).await
             } else {
                 self.intake
-                    .submit_noting(&*with, batch, attached.notes.clone())
+                    .submit_counting(&*with, batch, attached.notes.clone())
                     .await
             };
             let Err(refusal) = submitted else {
@@ -247,7 +247,7 @@ impl SourceOutput {
         let guard = TenantGuard::new(intake.tenants(), intake.component(), outputs);
         // The data of this sender cannot name tenants, so the position moves in a single commit.
         let sender = ClientIdentity::default();
-        let store = |batch| intake.submit_noting(&guard, batch, attached.notes.clone());
+        let store = |batch| intake.submit_counting(&guard, batch, attached.notes.clone());
         tenant_admission::admit(intake, batch, &sender, store).await
     }
 

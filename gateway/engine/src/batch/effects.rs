@@ -81,7 +81,7 @@ impl CommitEffects {
     }
 
     /// Applies the counters and actions. Call this once the batch is durable.
-    pub fn happen(self) {
+    pub fn apply(self) {
         for (counter, amount) in self.counts {
             counter.inc_by(amount);
         }

@@ -187,7 +187,7 @@ impl Intake {
         to: &dyn Consumer,
         batch: Batch,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
-        self.submit_noting(to, batch, Vec::new())
+        self.submit_counting(to, batch, Vec::new())
     }
 
     /// Like [`Intake::submit`], and changes persistent counters, such as a read position, in the
@@ -195,7 +195,7 @@ impl Intake {
     ///
     /// # Errors
     /// As [`Intake::submit`].
-    pub fn submit_noting(
+    pub fn submit_counting(
         &self,
         to: &dyn Consumer,
         batch: Batch,
@@ -245,7 +245,7 @@ impl Intake {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
         };
-        let tracked = self.services.trail().watch(&batch).map(Box::new);
+        let tracked = self.services.trace_tracker().watch(&batch).map(Box::new);
 
         let result = match to.consume(batch).await {
             Ok(mut staged) => {
@@ -275,7 +275,7 @@ impl Intake {
                         Ok(response)
                     }
                     Ok((response, wal::Committed::Appended)) => {
-                        effects.happen();
+                        effects.apply();
                         if self.counts_usage() && accepted > 0 {
                             // Rejected items are assumed to be of average size.
                             let bytes = bytes.saturating_mul(accepted) / items;
@@ -291,7 +291,7 @@ impl Intake {
                         if let Some(tracked) =
                             tracked.filter(|_| self.backpressure != Backpressure::Transfer)
                         {
-                            self.services.trail().record_consumed(
+                            self.services.trace_tracker().record_consumed(
                                 &self.component,
                                 *tracked,
                                 Some(&refusal),
@@ -482,7 +482,7 @@ impl Intake {
             return;
         };
 
-        let tracker = self.services.trail();
+        let tracker = self.services.trace_tracker();
         let mut items = 0;
         for (_, record) in staged
             .appends

@@ -540,7 +540,7 @@ impl QueueSender {
         if matches!(verdict, DeliveryVerdict::Delivered) {
             self.ctx
                 .services()
-                .trail()
+                .trace_tracker()
                 .record_outcome(self.ctx.id(), &batch, &[]);
         }
         self.respond(verdict, signal, items, &tenant)

@@ -77,7 +77,7 @@ impl StringMap {
     }
 
     /// The address of the shared allocation, which identifies the map while any clone exists.
-    pub fn place(&self) -> usize {
+    pub fn allocation_id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 

@@ -42,8 +42,8 @@ impl Target {
     }
 
     /// The address of the shared allocation, which identifies the target while any clone exists.
-    pub fn place(&self) -> usize {
-        self.0.place()
+    pub fn allocation_id(&self) -> usize {
+        self.0.allocation_id()
     }
 
     /// The number of labels.

@@ -109,7 +109,7 @@ impl Definition {
     /// Lets the component start late, once the files named in its arguments exist. It must have no
     /// exports.
     #[must_use]
-    pub const fn patient(self) -> Self {
+    pub const fn deferrable(self) -> Self {
         Self {
             is_deferrable: true,
             ..self

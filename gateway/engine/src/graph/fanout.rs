@@ -25,7 +25,7 @@ impl Fanout {
     }
 
     /// Attributes the output to a component.
-    pub fn of(mut self, ctx: &ComponentContext) -> Self {
+    pub fn for_component(mut self, ctx: &ComponentContext) -> Self {
         if !self.is_empty() {
             ctx.port.mark_forwarding();
         }

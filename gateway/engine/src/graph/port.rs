@@ -67,7 +67,7 @@ impl ComponentPort {
             id,
             target: ArcSwapOption::empty(),
             flow,
-            trace_tracker: services.trail().clone(),
+            trace_tracker: services.trace_tracker().clone(),
             input_tap,
             output_tap,
             forwards_data: AtomicBool::new(false),

@@ -105,7 +105,7 @@ impl LineBuffer {
 
 impl InternalLogBuffer {
     /// Subscribes to buffered and future lines, replacing any previous subscription.
-    pub fn want(&self) -> LogSubscription {
+    pub fn subscribe(&self) -> LogSubscription {
         let mut buffer = self.shared.buffer();
         buffer.subscription += 1;
         buffer.is_open = true;
@@ -293,31 +293,31 @@ mod tests {
     async fn startup_lines_are_buffered_for_the_first_subscriber() {
         let lines = InternalLogBuffer::default();
         lines.shared.push_line(b"starting\n");
-        let subscriber = lines.want();
+        let subscriber = lines.subscribe();
         lines.configured();
         lines.shared.push_line(b"ready\n");
         assert_eq!(messages(&subscriber.take(1).await), ["starting"]);
         assert_eq!(messages(&subscriber.take(9).await), ["ready"]);
         // A new subscription takes over, and dropping the old one does not affect it.
-        let next = lines.want();
+        let next = lines.subscribe();
         lines.shared.push_line(b"reloaded\n");
         assert!(subscriber.take(9).await.is_empty());
         drop(subscriber);
         assert_eq!(messages(&next.rest()), ["reloaded"]);
         drop(next);
         lines.shared.push_line(b"unwanted\n");
-        assert!(lines.want().rest().is_empty());
+        assert!(lines.subscribe().rest().is_empty());
 
         let lines = InternalLogBuffer::default();
         lines.shared.push_line(b"starting\n");
         lines.configured();
-        assert!(lines.want().rest().is_empty());
+        assert!(lines.subscribe().rest().is_empty());
     }
 
     #[test]
     fn overflow_drops_and_counts_the_oldest_lines() {
         let lines = InternalLogBuffer::default();
-        let wanted = lines.want();
+        let wanted = lines.subscribe();
         for number in 0..LINES_MAX + 3 {
             lines.shared.push_line(format!("{number}\n").as_bytes());
         }

@@ -105,7 +105,7 @@ impl TracingHandle {
     }
 
     /// Enables tracing with this sampler, replacing any previous subscription.
-    pub fn want(&self, sampling: Box<Sampling>) -> SpanSubscription {
+    pub fn subscribe(&self, sampling: Box<Sampling>) -> SpanSubscription {
         let (sender, queue) = mpsc::channel(QUEUE_SPANS_MAX);
         let mut subscription = self.subscription();
         *subscription += 1;

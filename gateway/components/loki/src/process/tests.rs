@@ -34,7 +34,7 @@ fn process_payload(pipeline: &StagePipeline, loki: &LokiPayload) -> LokiPayload 
         super::StageMemory::Remaining(usize::MAX),
     );
     let out = super::run_pipeline(pipeline, lines, &mut pass);
-    pass.effects.happen();
+    pass.effects.apply();
     out
 }
 

@@ -138,7 +138,7 @@ impl graph::Component for Component {
 
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
-            let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
+            let outputs = Arc::new(fanout(&self.arguments.forward_to).for_component(&self.ctx));
             let intake = Intake::new(&self.ctx);
             ShardRouter::new(
                 StreamShards,
@@ -156,7 +156,7 @@ impl graph::Component for Component {
             intake: Intake::new(&self.ctx),
             outputs: tenant_admission::guard(
                 &self.ctx,
-                fanout(&self.arguments.forward_to).of(&self.ctx),
+                fanout(&self.arguments.forward_to).for_component(&self.ctx),
             ),
             memory: self.ctx.services().memory().clone(),
             labels: self.arguments.labels.clone().into_iter().collect(),

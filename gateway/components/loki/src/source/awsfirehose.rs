@@ -126,7 +126,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let http = &self.arguments.http;
-        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let tenant = TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };

@@ -121,7 +121,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let Arguments { http, labels, .. } = &self.arguments;
-        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let tenant = TenantBlock {
             header: "X-Scope-OrgID".to_owned(),
         };

@@ -16,12 +16,12 @@ pub static TABLE: &[Definition] = &[
     component::<auth::oauth2::Component>("otelcol.auth.oauth2"),
     component::<auth::oidc::Component>("otelcol.auth.oidc"),
     component::<auth::sigv4::Component>("otelcol.auth.sigv4"),
-    component::<extension::health_check::Component>("otelcol.extension.health_check").patient(),
+    component::<extension::health_check::Component>("otelcol.extension.health_check").deferrable(),
     component::<extension::internal_metrics::Component>("otelcol.extension.internal_metrics")
-        .patient(),
+        .deferrable(),
     component::<extension::jaeger_remote_sampling::Component>(
         "otelcol.extension.jaeger_remote_sampling",
     )
-    .patient(),
+    .deferrable(),
     component::<storage::file::Component>("otelcol.storage.file"),
 ];

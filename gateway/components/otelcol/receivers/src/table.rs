@@ -23,14 +23,14 @@ pub static TABLE: &[Definition] = &[
         "otelcol.receiver.awss3",
         Stability::Experimental,
     ),
-    component::<receiver::beats::Component>("otelcol.receiver.beats").patient(),
+    component::<receiver::beats::Component>("otelcol.receiver.beats").deferrable(),
     Definition::component::<receiver::datadog::Component>(
         "otelcol.receiver.datadog",
         Stability::Experimental,
     )
-    .patient(),
+    .deferrable(),
     scraper::<receiver::docker_stats::DockerScraper>("otelcol.receiver.docker_stats"),
-    component::<receiver::faro::Component>("otelcol.receiver.faro").patient(),
+    component::<receiver::faro::Component>("otelcol.receiver.faro").deferrable(),
     Definition::component::<receiver::filelog::Component>(
         "otelcol.receiver.filelog",
         Stability::PublicPreview,
@@ -39,25 +39,25 @@ pub static TABLE: &[Definition] = &[
         "otelcol.receiver.fluentforward",
         Stability::Experimental,
     )
-    .patient(),
-    component::<receiver::fluenthttp::Component>("otelcol.receiver.fluenthttp").patient(),
+    .deferrable(),
+    component::<receiver::fluenthttp::Component>("otelcol.receiver.fluenthttp").deferrable(),
     component::<receiver::googlecloudpubsub::Component>("otelcol.receiver.googlecloudpubsub"),
     scraper::<receiver::hostmetrics::HostScraper>("otelcol.receiver.hostmetrics"),
     scraper::<receiver::httpcheck::HttpChecker>("otelcol.receiver.httpcheck"),
-    component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").patient(),
-    component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").patient(),
+    component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").deferrable(),
+    component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").deferrable(),
     component::<receiver::journald::Component>("otelcol.receiver.journald"),
     scraper::<receiver::k8s_cluster::ClusterScraper>("otelcol.receiver.k8s_cluster"),
     component::<receiver::k8s_events::Component>("otelcol.receiver.k8s_events"),
     component::<receiver::k8sobjects::Component>("otelcol.receiver.k8sobjects"),
     #[cfg(feature = "kafka")]
-    component::<receiver::kafka::Component>("otelcol.receiver.kafka").patient(),
+    component::<receiver::kafka::Component>("otelcol.receiver.kafka").deferrable(),
     #[cfg(feature = "kafka")]
     scraper::<receiver::kafkametrics::KafkaScraper>("otelcol.receiver.kafkametrics"),
     scraper::<receiver::kubeletstats::KubeletScraper>("otelcol.receiver.kubeletstats"),
     component::<receiver::loki::Component>("otelcol.receiver.loki").runs_in_tests(),
     scraper::<receiver::nginx::NginxScraper>("otelcol.receiver.nginx"),
-    component::<receiver::otlp::Component>("otelcol.receiver.otlp").patient(),
+    component::<receiver::otlp::Component>("otelcol.receiver.otlp").deferrable(),
     #[cfg(feature = "postgres")]
     scraper::<receiver::postgresql::PostgresScraper>("otelcol.receiver.postgresql"),
     #[cfg(feature = "ebpf")]
@@ -69,19 +69,19 @@ pub static TABLE: &[Definition] = &[
         "otelcol.receiver.splunkhec",
         Stability::PublicPreview,
     )
-    .patient(),
-    component::<receiver::statsd::Component>("otelcol.receiver.statsd").patient(),
+    .deferrable(),
+    component::<receiver::statsd::Component>("otelcol.receiver.statsd").deferrable(),
     Definition::component::<receiver::syslog::Component>(
         "otelcol.receiver.syslog",
         Stability::PublicPreview,
     )
-    .patient(),
+    .deferrable(),
     Definition::component::<receiver::tcplog::Component>(
         "otelcol.receiver.tcplog",
         Stability::Experimental,
     )
-    .patient(),
-    component::<receiver::zipkin::Component>("otelcol.receiver.zipkin").patient(),
+    .deferrable(),
+    component::<receiver::zipkin::Component>("otelcol.receiver.zipkin").deferrable(),
 ];
 
 const fn scraper<S: MetricsScraper>(name: &'static str) -> Definition {

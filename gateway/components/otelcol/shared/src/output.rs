@@ -70,7 +70,7 @@ impl ProfilesOutputBlock {
 }
 
 fn build_fanout(ctx: &ComponentContext, handles: &[ConsumerHandle]) -> Fanout {
-    Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
+    Fanout::new(handles.iter().map(|handle| handle.0.clone())).for_component(ctx)
 }
 
 /// A consumer that routes each batch by its signal.

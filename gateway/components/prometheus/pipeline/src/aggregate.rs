@@ -101,7 +101,7 @@ impl graph::Component for Component {
             timing: arguments.timing(),
             state: ctx.reload_state(),
             queues: Arc::new(EntryQueues::new(&ctx)),
-            outputs: fanout(&arguments.forward_to).of(&ctx),
+            outputs: fanout(&arguments.forward_to).for_component(&ctx),
             transfer: is_clustered
                 .then(|| StateTransfer::new(services.cluster(), services.metrics(), ctx.id())),
             metrics: AggregateMetrics::new(&ctx),

@@ -97,7 +97,7 @@ impl Processor for SeriesEnricher {
     type Exports = ReceiverExports;
 
     fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(ctx))
+        Box::new(fanout(&arguments.forward_to).for_component(ctx))
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {

@@ -148,7 +148,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let http = &self.arguments.http;
         let tenant = self.arguments.tenant.as_ref();
-        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
             let intake = Intake::new(&self.ctx);

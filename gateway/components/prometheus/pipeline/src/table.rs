@@ -13,6 +13,6 @@ pub static TABLE: &[Definition] = &[
     component::<receive_http::Component>("prometheus.receive_http"),
     component::<relabel::Component>("prometheus.relabel").runs_in_tests(),
     component::<remote_write::Component>("prometheus.remote_write").serves_in_tests(),
-    component::<scrape::Component>("prometheus.scrape").patient(),
+    component::<scrape::Component>("prometheus.scrape").deferrable(),
     component::<tenant::Component>("prometheus.tenant").runs_in_tests(),
 ];

@@ -46,7 +46,7 @@ impl SplitterArguments for Arguments {
     }
 
     fn outputs(&self, ctx: &ComponentContext) -> Box<dyn Consumer> {
-        Box::new(fanout(&self.forward_to).of(ctx))
+        Box::new(fanout(&self.forward_to).for_component(ctx))
     }
 
     fn exports(input: Arc<ComponentPort>) -> ReceiverExports {

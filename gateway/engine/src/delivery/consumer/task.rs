@@ -306,7 +306,7 @@ impl QueueConsumer {
                 dropped => wal::Outcome::Mixed { dropped },
             };
 
-            let tracker = self.ctx.services().trail();
+            let tracker = self.ctx.services().trace_tracker();
             if tracker.is_tracking(sender.key.signal)
                 && let Some(spans) = request.spans_at(*position)
             {

@@ -213,7 +213,7 @@ async fn manual_pause_survives_a_restart() {
     let backend = ScriptedBackend::with_verdicts([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut rig = DeliveryFixture::new(&backend, settings.clone());
-    rig.services.keep_in(rig.folder.path().to_owned());
+    rig.services.set_storage(rig.folder.path().to_owned());
     rig.submit("a", logs([1]), 1).await.unwrap();
     rig.run();
     until("it is tried", || !backend.attempts().is_empty()).await;
@@ -232,7 +232,7 @@ async fn manual_pause_survives_a_restart() {
     backend.down.store(false, Ordering::Relaxed);
     drop(ledger);
     let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
-    rig.services.keep_in(rig.folder.path().to_owned());
+    rig.services.set_storage(rig.folder.path().to_owned());
     let attempts = backend.attempts().len();
     rig.run();
     rig.submit("b", logs([3]), 1).await.unwrap();

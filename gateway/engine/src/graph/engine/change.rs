@@ -51,7 +51,7 @@ impl Engine {
                         started = changed.started.len(),
                         replaced = changed.replaced.len(),
                         stopped = changed.stopped.len(),
-                        kept = changed.kept,
+                        kept = changed.unchanged,
                         "components updated after a module or foreach collection changed"
                     );
                     return true;

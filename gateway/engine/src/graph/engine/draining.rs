@@ -67,7 +67,7 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, GraphNode, StopPermit)> {
 
 /// The destinations of a component that have pending data in the WAL.
 pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(String, u64)> {
-    let queues = services.opened_log().map(wal::Wal::queues);
+    let queues = services.opened_wal().map(wal::Wal::queues);
     let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
     let deliverable = pending.filter_map(|queue| {
         let (owner, _) = QueueKey::parse(&queue.name)?;

@@ -26,7 +26,7 @@ pub struct ReloadSummary {
     /// Components that were removed.
     pub stopped: Vec<Arc<str>>,
     /// The number of unchanged components.
-    pub kept: usize,
+    pub unchanged: usize,
     /// Warnings about the configuration.
     pub warnings: Diagnostics,
 }
@@ -152,7 +152,7 @@ impl Engine {
                         let health = Health::healthy("module updated");
                         node.health.evaluated(health);
                     }
-                    summary.kept += 1;
+                    summary.unchanged += 1;
                     node
                 }
                 PreparedNode::New(mut node) => {

@@ -63,7 +63,7 @@ pub(super) async fn run_server(
     forward_to: &[LogsReceiver],
     stop: CancellationToken,
 ) -> Result<(), ComponentError> {
-    let outputs = fanout(forward_to).of(ctx);
+    let outputs = fanout(forward_to).for_component(ctx);
     let tenant = TenantBlock {
         header: "X-Scope-OrgID".to_owned(),
     };

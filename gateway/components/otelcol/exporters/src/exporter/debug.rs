@@ -156,7 +156,7 @@ impl Component {
                 }
                 self.ctx
                     .services()
-                    .trail()
+                    .trace_tracker()
                     .record_outcome(self.ctx.id(), &batch, &[]);
                 ItemOutcome::Delivered
             }

@@ -100,7 +100,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(&ctx, name, help);
         Ok(Self {
-            outputs: fanout(&arguments.forward_to).of(&ctx),
+            outputs: fanout(&arguments.forward_to).for_component(&ctx),
             total: metric(
                 "loki_exporter_entries",
                 "Total number of log records received",

@@ -180,7 +180,7 @@ impl graph::Component for Component {
                     resource_labels: arguments.resource_constant_labels,
                 })
             }),
-            outputs: fanout(&arguments.forward_to).of(&ctx),
+            outputs: fanout(&arguments.forward_to).for_component(&ctx),
             converters: Mutex::default(),
             cache: SeriesCache::new(
                 arguments.start_timestamp_zero_ingestion,

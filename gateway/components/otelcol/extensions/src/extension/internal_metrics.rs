@@ -353,7 +353,7 @@ impl graph::Component for Component {
 
 impl Component {
     fn free_bytes(&self) -> Option<u64> {
-        self.ctx.services().opened_log()?.room().1
+        self.ctx.services().opened_wal()?.room().1
     }
 
     async fn push_periodically(&self) {

@@ -338,7 +338,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 let change = sequence.wrapping_sub(self.flushed_sequence.get());
                 notes.push((self.flushed_sequence.clone(), change));
             }
-            let submitted = shared.intake.submit_noting(&*shared.output, batch, notes);
+            let submitted = shared.intake.submit_counting(&*shared.output, batch, notes);
             match submitted.await {
                 Err(refusal) if refusal.is_retryable() => {
                     tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");

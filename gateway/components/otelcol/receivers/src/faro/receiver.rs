@@ -306,7 +306,7 @@ impl FaroService {
         };
         let tenant = arguments.server.include_metadata.then_some(&tenant);
         let push_ingest = |signal, outputs| PushIngest::new(ctx, signal, http, tenant, outputs);
-        let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).of(ctx);
+        let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).for_component(ctx);
         let RateLimiting {
             burst_size,
             enabled,
@@ -316,7 +316,7 @@ impl FaroService {
 
         Ok(Self {
             cors: arguments.server.cors()?,
-            logs: push_ingest(Signal::Logs, loki::fanout(logs).of(ctx))?,
+            logs: push_ingest(Signal::Logs, loki::fanout(logs).for_component(ctx))?,
             traces: if traces.is_empty() {
                 None
             } else {

@@ -174,7 +174,7 @@ impl QueueImporter<'_> {
     async fn submit(&self, batch: Batch, notes: Vec<(wal::PersistentCounter, u64)>) {
         let intake = Intake::behind_backlog(self.ctx);
         loop {
-            let submitted = intake.submit_noting(self.to, batch.clone(), notes.clone());
+            let submitted = intake.submit_counting(self.to, batch.clone(), notes.clone());
             let refusal = match submitted.await {
                 Ok(_) => return,
                 Err(refusal) => refusal,

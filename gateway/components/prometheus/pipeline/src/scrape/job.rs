@@ -117,7 +117,7 @@ impl JobContext {
             },
             extra: arguments.extra_metrics,
             is_sharded: arguments.clustering.as_ref().is_some_and(|it| it.enabled),
-            output: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).of(ctx)),
+            output: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).for_component(ctx)),
             ctx: ctx.clone(),
             metrics: ScrapeMetrics::new(ctx),
             failures: None,

@@ -24,7 +24,7 @@ async fn deltas_are_accumulated() {
             sum(name, DELTA, true, vec![point(&[], *value, *time)])
         };
         let staged = to.consume(metrics(points.iter().map(increment).collect()));
-        staged.await?.effects.happen();
+        staged.await?.effects.apply();
         Ok::<String, Refusal>(output.taken.lock().drain(..).collect())
     };
     let first = component("max_streams = 1");

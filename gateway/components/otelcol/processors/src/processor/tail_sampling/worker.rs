@@ -209,7 +209,7 @@ impl SamplingWorker {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
-        let mut questions = ctx.services().trail().decider(ctx.id());
+        let mut questions = ctx.services().trace_tracker().register_sampler(ctx.id());
         let services = ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(self.common.transfer.as_deref());
         let mut overflow = self.common.overflow.subscribe();
@@ -251,7 +251,7 @@ impl SamplingWorker {
         let trace_status = self.traces.trace_status(&question.trace, Instant::now());
         // The caller may have stopped waiting.
         let _ = question
-            .answer
+            .reply
             .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
     }
 
