@@ -35,7 +35,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
     let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
     let handovers = Handovers {
         cluster,
-        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
+        wal: wal::Wal::open(wal::Options::new(directory.path().join_cluster("wal"))).unwrap(),
         storage: directory.path().to_owned(),
         clock: Arc::new(std::time::SystemTime::now),
         order_timeout: Duration::from_secs(120),
@@ -71,7 +71,10 @@ async fn starting_node_does_not_wait_for_a_version_without_handovers() {
 #[tokio::test(start_paused = true)]
 async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     let transport = ChannelTransport::default();
-    let (cluster, peer) = tokio::join!(join("a", 1, &transport), join("b", 2, &transport));
+    let (cluster, peer) = tokio::join!(
+        join_cluster("a", 1, &transport),
+        join_cluster("b", 2, &transport)
+    );
     let snapshot = |members: &str| {
         let ring = Ring::new(members.chars().map(String::from));
         Arc::new(OwnershipSnapshot::member("a".to_owned(), ring, true))
@@ -85,7 +88,7 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     let schedule = watch::Sender::default();
     let handovers = Handovers {
         cluster,
-        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
+        wal: wal::Wal::open(wal::Options::new(directory.path().join_cluster("wal"))).unwrap(),
         storage: directory.path().to_owned(),
         clock: Arc::new(std::time::SystemTime::now),
         order_timeout: Duration::from_secs(120),
