@@ -47,7 +47,7 @@ impl BatchMetrics {
             "Number of items in the batches of a batch processor",
             || Histogram::new(SIZE_BUCKETS.into_iter().map(f64::from)),
         );
-        let sizes = family.get_or_create(&ComponentLabels::of(ctx)).clone();
+        let sizes = family.get_or_create(&ComponentLabels::new(ctx)).clone();
 
         Self {
             settings,

@@ -238,9 +238,9 @@ impl PodReceivers {
             "postgresql" => {
                 self.scraper::<crate::receiver::postgresql::PostgresScraper>(request, ctx)
             }
-            "prometheus" | "prometheussimple" if request.is_template => decode::<TemplateJobs>(
-                request,
-            )?
+            "prometheus" | "prometheussimple" if request.is_template => decode_arguments::<
+                TemplateJobs,
+            >(request)?
             .build_scrapers(&self.output, &request.attributes, &ctx),
             "redis" => self.scraper::<RedisScraper>(request, ctx),
             other => Err(CreateError::UnknownScraper(other.to_owned()).into()),
