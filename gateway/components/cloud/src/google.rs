@@ -200,7 +200,9 @@ impl TokenSource {
                 ];
                 GoogleToken::access(&self.exchange(file, "token_uri", &form).await?)
             }
-            ("external_account", TokenKind::Access(scopes)) => self.of_others(file, scopes).await,
+            ("external_account", TokenKind::Access(scopes)) => {
+                self.exchange_external(file, scopes).await
+            }
             (kind, TokenKind::Access(_)) => Err(GoogleError::UnsupportedType(kind.to_owned())),
             (kind, TokenKind::Id(_)) => Err(GoogleError::IdTokensUnsupported(kind.to_owned())),
         }
@@ -238,7 +240,11 @@ impl TokenSource {
     }
 
     /// Fetches a token through Workload Identity Federation.
-    async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<GoogleToken, GoogleError> {
+    async fn exchange_external(
+        &self,
+        file: &Json,
+        scopes: &[String],
+    ) -> Result<GoogleToken, GoogleError> {
         let subject = self.subject(&file["credential_source"]).await?;
         let scopes_text = scopes.join(" ");
         let account = required_text(file, "service_account_impersonation_url").ok();
@@ -265,6 +271,7 @@ impl TokenSource {
             ),
             ("subject_token", subject.expose()),
         ];
+
         let token = GoogleToken::access(&self.exchange(file, "token_url", &form).await?)?;
         let Some(account) = account else {
             return Ok(token);

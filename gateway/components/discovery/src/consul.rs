@@ -281,6 +281,7 @@ impl ConsulDiscovery {
 fn instance_target(instance: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
     let node = &instance["Node"];
     let service = &instance["Service"];
+
     let mut labels = PrefixedLabels::new("__meta_consul_");
     labels.set_text("service", name);
     labels.set_text("dc", datacenter);
@@ -300,6 +301,7 @@ fn instance_target(instance: &Value, name: &str, datacenter: &str, tag_separator
     labels.set_each("metadata_", &node["Meta"]);
     labels.set_each("service_metadata_", &service["Meta"]);
     labels.set_each("tagged_address_", &node["TaggedAddresses"]);
+
     // A service may have a different address than the node it is registered on.
     let own = to_text(&service["Address"]);
     let host = if own.is_empty() {

@@ -209,6 +209,7 @@ impl EndpointSender {
             };
             staged.merge(self.sender.stage_body(key, body.clone(), *items).await?);
         }
+
         for rejected in &encoded.rejected {
             let RejectedStream {
                 tenant,
@@ -219,6 +220,7 @@ impl EndpointSender {
             } = rejected;
             self.metrics.dropped(tenant, reason, *entries, *bytes);
         }
+
         let rejected = encoded
             .rejected
             .iter()

@@ -372,6 +372,7 @@ impl graph::Component for Component {
                 "skipping {useless} targets that specify neither a process nor a container"
             );
         }
+
         let metrics = EbpfMetrics::new(&self.ctx);
         metrics.targets.set(self.targets.labels().len() as i64);
         let state: Arc<ReloadState> = self.ctx.reload_state();
@@ -380,6 +381,7 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         }
+
         let output = ScrapeOutput::new(
             &self.ctx,
             fanout(&self.arguments.forward_to).for_component(&self.ctx),
@@ -395,6 +397,7 @@ impl graph::Component for Component {
             self.forward(snapshot, times, &output, &metrics, &stop)
                 .await;
         }
+
         let ended = sampling.await.map_err(|error| error.to_string())?;
         Ok(ended.inspect_err(|_| {
             metrics.failed.inc();

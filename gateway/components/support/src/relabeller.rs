@@ -172,11 +172,13 @@ mod tests {
             let relabeled = relabelling.labels(&pairs.iter().copied().collect());
             relabeled.map(|labels| labels.to_string())
         };
+
         for _ in 0..2 {
             assert_eq!(apply(&[("level", "debug"), ("job", "a")]), None);
             assert_eq!(apply(&[("pod", "x")]), None, "no label is left");
         }
         assert_eq!((hits.get(), misses.get()), (2, 2));
+
         let remaining = apply(&[("pod", "x"), ("job", "a")]);
         assert_eq!(remaining.as_deref(), Some(r#"{job="a"}"#));
         assert_eq!(relabelling.known(), 1, "the full cache was cleared");

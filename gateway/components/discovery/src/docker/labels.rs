@@ -26,6 +26,7 @@ pub(super) fn container_targets(
         .filter_map(|container| Some((container.id.as_deref()?, container)))
         .collect();
     let network_labels: HashMap<&str, Labels> = networks.iter().map(labels_of_network).collect();
+
     let mut targets = Vec::new();
     for container in containers {
         let Some(name) = container.names.iter().flatten().next() else {
@@ -34,10 +35,10 @@ pub(super) fn container_targets(
         let common = labels_of_container(container, name);
         for network in networks_of(arguments, container, &by_id) {
             let id = network.network_id.as_deref().unwrap_or_default();
-            let about = network_labels.get(id).map_or(&[][..], Vec::as_slice);
+            let shared = network_labels.get(id).map_or(&[][..], Vec::as_slice);
             let add = |own: Labels| {
                 let all = own.into_iter().chain(common.iter().cloned());
-                Target::new(all.chain(about.iter().cloned()))
+                Target::new(all.chain(shared.iter().cloned()))
             };
             targets.extend(
                 endpoint_labels(arguments, container, network)

@@ -51,6 +51,7 @@ pub(super) fn redact_secrets(
             .iter()
             .fold(line, |line, it| line.replace(&it.secret, &mark(it)));
     };
+
     // Overlapping secrets are replaced together, so that no part of either remains.
     let mut spans: Vec<(Range<usize>, &SecretFinding)> = Vec::new();
     for (mut range, mut longest) in index.find(&line) {
@@ -62,6 +63,7 @@ pub(super) fn redact_secrets(
         }
         spans.push((range, longest));
     }
+
     let mut redacted = String::new();
     let mut copied = 0;
     for (range, finding) in spans {

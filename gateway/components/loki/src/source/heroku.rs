@@ -193,6 +193,7 @@ impl DrainService {
             &mut reservation,
         );
         let (lines, malformed) = lines.map_err(refused)?;
+
         let count = lines.entries();
         let mut accepted = AcceptedBatch::default();
         if count > 0 {
@@ -207,6 +208,7 @@ impl DrainService {
                 .submit(&sender, Batch { context, payload })
                 .await?;
         }
+
         self.push_ingest.rejected(&tenant, "malformed", malformed);
         self.errors.inc_by(u64::from(malformed > 0));
         self.entries.inc_by(count);

@@ -301,6 +301,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let owned = self.shard.acquire(&keys).await;
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.owned = mine.map(|(number, _)| *number).collect();
+
         for (number, (target, stop)) in &self.running {
             let wanted = self
                 .targets
@@ -310,6 +311,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 stop.cancel();
             }
         }
+
         for number in numbers {
             if self.running.contains_key(&number) {
                 continue;

@@ -264,8 +264,9 @@ impl Component {
         &self,
         received: &PrometheusPayload,
     ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
-        let (active, received, bytes) =
-            (self.input.active(), received.clone(), received.body().len());
+        let active = self.input.active();
+        let bytes = received.body().len();
+        let received = received.clone();
         let outgoing: Vec<_> = self
             .routes
             .iter()

@@ -173,6 +173,7 @@ impl Scraper for ProfileScrapeJob {
         let fetched = timeout(target.timeout, self.fetch(target, &mut reservation)).await;
         let profile =
             fetched.map_err(|_| format!("scrape timed out after {:?}", target.timeout))??;
+
         let budget = self.memory.clone();
         let counted = state.counted;
         let length = profile.len();
@@ -186,6 +187,7 @@ impl Scraper for ProfileScrapeJob {
                 });
             (processed, delta)
         };
+
         let worked = offload(length, work).await;
         let (processed, delta) =
             worked.map_err(|error| format!("failed to process the profile: {error}"))?;

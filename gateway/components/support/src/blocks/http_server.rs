@@ -154,6 +154,7 @@ impl HttpServer {
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");
         }
+
         let cors = receiver.cors();
         let shared = Arc::new((receiver, self.identification(None)?));
         let service = tower::service_fn(move |request: Request<Incoming>| {
@@ -166,6 +167,7 @@ impl HttpServer {
                 Ok::<_, Infallible>(response)
             }
         });
+
         server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
     }

@@ -306,6 +306,7 @@ mod tests {
                 "by {size}"
             );
         }
+
         let terminal = format!("{TIME} a\r\n{TIME} b\n");
         let expected = [
             (OutputStream::Out, "a".to_owned()),

@@ -126,6 +126,7 @@ impl RecordStore for JaegerStore {
             }
         });
         let message = vec![message.await.map_err(busy)?];
+
         let path = PathAndQuery::from_static(POST_SPANS);
         match self
             .client

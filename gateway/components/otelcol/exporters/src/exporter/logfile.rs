@@ -148,6 +148,7 @@ impl RecordStore for LogFileStore {
                 }
                 append_whole(&file, &arguments.lines.codec().compress(&body))
             });
+
             if let Err(error) = written.await.map_err(busy)? {
                 record_write_error(
                     &path,

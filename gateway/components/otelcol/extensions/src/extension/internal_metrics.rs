@@ -397,7 +397,8 @@ impl ReadHandler for Component {
             );
         };
         // OpenMetrics has no counters without `_total`, so this always uses the classic format.
-        let (mut text, accounts) = (classic(&own), services.ledger().accounts());
+        let mut text = classic(&own);
+        let accounts = services.ledger().accounts();
         let mut page = to_exposition(&self.arguments.samples(&accounts, &text, self.free_bytes()));
         self.arguments.write_batch_sizes(&text, &mut page);
         text.push_str(&page.finish());

@@ -355,19 +355,23 @@ impl GrpcService {
             let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
             return Err(Status::unimplemented(message));
         }
+
         let to_status = |refusal: Refusal| grpc::status(&refusal);
         self.identification
             .identify_headers(&head.headers)
             .await
             .map_err(to_status)?;
+
         let codec = encoding(&head.headers)?;
         let mut body = call.body();
-        let mut share = RequestReservation::new(self.memory.clone());
-        let (codec, body) = grpc::read_message(&mut body, codec, self.message_max, &mut share)
-            .await
+        let mut reservation = RequestReservation::new(self.memory.clone());
+        let (codec, body) =
+            grpc::read_message(&mut body, codec, self.message_max, &mut reservation)
+                .await
+                .map_err(to_status)?;
+        let message = tonic_adapter::decompress(codec, body, self.message_max, &mut reservation)
             .map_err(to_status)?;
-        let message = tonic_adapter::decompress(codec, body, self.message_max, &mut share)
-            .map_err(to_status)?;
+
         let handler = |request: StrategyRequest| async move {
             match self.provider.strategy(&request.service).await {
                 Ok(strategy) => Ok(tonic::Response::new(strategy)),

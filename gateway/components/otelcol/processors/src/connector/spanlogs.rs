@@ -275,6 +275,7 @@ impl SpanLogger {
         let mut records = 0;
         let mut logs = Vec::new();
         let mut last_trace = None;
+
         with_identity(
             RequestPart::Scope,
             entry.bytes(),

@@ -178,8 +178,8 @@ impl AttributeEditor {
                         return;
                     }
                     match signal {
-                        Signal::Metrics => entry.each(&mut |point| change(actions, point)),
-                        Signal::Logs | Signal::Traces => change(actions, entry),
+                        Signal::Metrics => entry.each(&mut |point| apply_actions(actions, point)),
+                        Signal::Logs | Signal::Traces => apply_actions(actions, entry),
                     }
                 });
             });
@@ -188,7 +188,7 @@ impl AttributeEditor {
 }
 
 /// Applies the actions to an item.
-fn change<'a>(actions: &'a [BoundAction<'a>], item: &mut Message<'_, 'a>) {
+fn apply_actions<'a>(actions: &'a [BoundAction<'a>], item: &mut Message<'_, 'a>) {
     item.attributes(|list| actions.iter().for_each(|action| action.apply(list)));
 }
 

@@ -341,6 +341,7 @@ mod tests {
             let expected = before.join(" ") + expected;
             assert_eq!(labelled_attributes("", attributes, client), expected);
         }
+
         let by_name = "pod_associations = [\"hostname\", \"net.host.ip\"]";
         let both = [("net.host.ip", "3.3.3.3"), ("host.name", "1.1.1.1")];
         assert!(labelled_attributes(by_name, &both, None).ends_with(there));

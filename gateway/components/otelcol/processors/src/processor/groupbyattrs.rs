@@ -29,7 +29,7 @@ use engine::{
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::count_items;
 
-use self::groups::regroup;
+use self::groups::regroup_request;
 use super::edited::{EditedRequest, rewrite};
 
 /// Arguments of `otelcol.processor.groupbyattrs`.
@@ -92,7 +92,7 @@ impl Processor for AttributeGrouper {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         rewrite(batch, ctx, |signal, body, meter| {
-            let body = regroup(signal, body, &self.keys, meter)?;
+            let body = regroup_request(signal, body, &self.keys, meter)?;
             let items = count_items(signal, &body);
             Some(EditedRequest { body, items })
         })

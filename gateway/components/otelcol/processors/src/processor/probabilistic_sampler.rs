@@ -161,7 +161,7 @@ impl Processor for ProbabilisticSampler {
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self::of(&arguments))
+        Ok(Self::from_arguments(&arguments))
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> Exports {
@@ -264,31 +264,34 @@ struct SamplingInput<'a> {
 type Decision = Result<Option<SamplingState>, DropReason>;
 
 impl ProbabilisticSampler {
-    fn of(arguments: &Arguments) -> Self {
+    fn from_arguments(arguments: &Arguments) -> Self {
         // Percentages above 100 keep everything.
         let percentage = arguments.sampling_percentage.min(100.0);
-        let share = f64::from(percentage) / 100.0;
+        let probability = f64::from(percentage) / 100.0;
         let method = match arguments.mode {
             _ if percentage == 0.0 => SamplingMethod::Never,
             SamplerMode::Equalizing => {
                 let threshold =
-                    RejectionThreshold::of_probability(share, arguments.sampling_precision);
+                    RejectionThreshold::of_probability(probability, arguments.sampling_precision);
                 threshold.map_or(SamplingMethod::Never, SamplingMethod::Equalizing)
             }
-            SamplerMode::Proportional => SamplingMethod::Proportional(share),
+            SamplerMode::Proportional => SamplingMethod::Proportional(probability),
             SamplerMode::HashSeed => {
                 const BUCKETS: u16 = 1 << 14;
                 // Use single precision and truncate, to match the Collector.
-                let kept = (percentage * (f32::from(BUCKETS) / 100.0)) as u64;
-                match kept {
+                let sampled_buckets = (percentage * (f32::from(BUCKETS) / 100.0)) as u64;
+                match sampled_buckets {
                     0 => SamplingMethod::Never,
-                    kept => SamplingMethod::Hash {
+                    sampled_buckets => SamplingMethod::Hash {
                         seed: arguments.hash_seed,
-                        threshold: RejectionThreshold::of_14_bits(u64::from(BUCKETS) - kept),
+                        threshold: RejectionThreshold::of_14_bits(
+                            u64::from(BUCKETS) - sampled_buckets,
+                        ),
                     },
                 }
             }
         };
+
         Self {
             method,
             fail_closed: arguments.fail_closed,
@@ -332,6 +335,7 @@ impl ProbabilisticSampler {
                 .get(PRIORITY)
                 .and_then(|value| priority_threshold(&value)),
         };
+
         match (self.decide(&item, true), &mut state) {
             (Err(reason), _) => {
                 dropped[reason as usize] += 1;
@@ -358,13 +362,14 @@ impl ProbabilisticSampler {
             trace_id: trace_id(record.trace_id()).filter(|_| self.by_trace || !self.hashes()),
             attribute: match &*self.from_attribute {
                 "" => None,
-                key => attribute(key).and_then(|value| bytes(&value)),
+                key => attribute(key).and_then(|value| hashed_bytes(&value)),
             },
             priority_threshold: match &*self.priority {
                 "" => None,
                 key => attribute(key).and_then(|value| self.share(&value)),
             },
         };
+
         match self.decide(&item, false) {
             Err(reason) => {
                 dropped[reason as usize] += 1;
@@ -395,6 +400,7 @@ impl ProbabilisticSampler {
             // Hashing on top of another sampler would give wrong adjusted counts.
             is_decidable &= item.state_before == Some(SamplingState::default());
         }
+
         let number = randomness.unwrap_or(Randomness::KEPT);
         if let Some(state_before) = &mut state_before
             && is_decidable
@@ -406,6 +412,7 @@ impl ProbabilisticSampler {
             state_before.threshold = None;
             is_decidable = false;
         }
+
         let threshold = match (is_decidable, self.fail_closed) {
             (true, _) => self.threshold(state_before.unwrap_or_default()),
             (false, true) => RejectionThreshold::NEVER,
@@ -526,7 +533,7 @@ fn state_before(
 }
 
 /// Returns the bytes of an attribute to hash.
-fn bytes<'a>(value: &AttributeValue<'a>) -> Option<Cow<'a, [u8]>> {
+fn hashed_bytes<'a>(value: &AttributeValue<'a>) -> Option<Cow<'a, [u8]>> {
     let bytes = match value {
         AttributeValue::Bytes(bytes) => Cow::Borrowed(*bytes),
         value => match value.to_text() {

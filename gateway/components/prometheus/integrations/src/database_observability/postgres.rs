@@ -307,6 +307,7 @@ impl Arguments {
         let statements = (details.collect_interval, details.statements_limit);
         let plans = (plans.collect_interval, plans.per_collect_ratio);
         let schema = self.schema_details.collect_interval;
+
         PostgresObserverOptions {
             source,
             provider: self

@@ -122,11 +122,13 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
                 })
             })
             .collect();
+
         let mut output = SourceOutput::new(&self.ctx, &self.forward_to);
         if self.forward_to.is_empty() {
             // The component is used only for its metrics, which must not wait for an output of logs.
             output = output.without_backpressure();
         }
+
         let (mine, others): (Vec<_>, Vec<_>) =
             self.databases.iter().map(|_| watch::channel(false)).unzip();
         let followed = self.databases.iter().zip(others);

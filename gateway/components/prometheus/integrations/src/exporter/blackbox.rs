@@ -106,6 +106,7 @@ impl Arguments {
             return Err(ArgumentError::new("config", "or config_file must be set"));
         }
         self.inline()?;
+
         if !self.blocks.is_empty() && !self.targets.is_empty() {
             let why = "and target blocks are mutually exclusive";
             return Err(ArgumentError::new("targets", why));
@@ -119,6 +120,7 @@ impl Arguments {
                 return Err(ArgumentError::new("targets", why));
             }
         }
+
         let mut probed = self.probed().into_iter();
         if probed.any(|probed| probed.name.is_empty() || probed.address.is_empty()) {
             let why = "needs a name and an address that are not empty";
@@ -166,8 +168,9 @@ impl Arguments {
     /// Returns warnings about individual targets. These do not prevent probing the others.
     fn target_warnings(&self, modules: &ProbeModules) -> Vec<ArgumentWarning> {
         let known: Vec<&str> = modules.names().collect();
-        let mut found = Vec::new();
+        let mut warnings = Vec::new();
         let mut seen = BTreeSet::new();
+
         for probed in self.probed() {
             let module = match &*probed.module {
                 "" => DEFAULT_MODULE,
@@ -179,21 +182,21 @@ impl Arguments {
                 let why = format!(
                     "{name:?} has the unknown module {module:?}; available modules: {known}"
                 );
-                found.push((self.list(), why));
+                warnings.push((self.list(), why));
             }
             if modules.has_unknown_prober(module) {
                 let why = format!(
                     "{name:?} uses the module {module:?}, whose prober is not http, tcp, unix, icmp, dns or grpc"
                 );
-                found.push((self.list(), why));
+                warnings.push((self.list(), why));
             }
             if seen.contains(&probed) {
                 let why = format!("{name:?} is a duplicate and is probed only once");
-                found.push((self.list(), why));
+                warnings.push((self.list(), why));
             }
             seen.insert(probed);
         }
-        found
+        warnings
     }
 
     /// Builds the exported targets. A target's labels do not override the component's common

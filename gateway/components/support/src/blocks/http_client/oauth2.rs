@@ -261,6 +261,7 @@ impl OAuth2TokenSource {
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, USER_AGENT);
+
         match style {
             ClientAuthMethod::Form => {
                 form.insert("client_id".to_owned(), self.id.clone());
@@ -268,14 +269,15 @@ impl OAuth2TokenSource {
             }
             ClientAuthMethod::Header => {
                 let name = form_encode(&self.id);
-                let word = form_encode(secret.expose());
-                let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
+                let password = form_encode(secret.expose());
+                let text = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
                 let mut value =
                     HeaderValue::from_str(&text).map_err(|_| TokenError::InvalidSecret)?;
                 value.set_sensitive(true);
                 request = request.header(header::AUTHORIZATION, value);
             }
         }
+
         let pairs = form.iter();
         let pairs =
             pairs.map(|(name, value)| format!("{}={}", form_encode(name), form_encode(value)));

@@ -397,6 +397,7 @@ mod tests {
         let none = String::new;
         let default_topic = encode_records(default_route(), &[], 1 << 20).unwrap();
         assert_eq!(topics_and_keys(&default_topic), [("usual", vec![none()])]);
+
         let by_attribute = SignalRoute {
             topic_from_attribute: "topic".to_owned(),
             partition: Some(PartitionKey::Trace),
@@ -406,6 +407,7 @@ mod tests {
         let keys = vec!["01".to_owned(), "02".to_owned()];
         let expected = [("a", keys), ("usual", vec!["01".to_owned()])];
         assert_eq!(topics_and_keys(&records), expected);
+
         let by_client = SignalRoute {
             topic_from_metadata: "X-Topic".to_owned(),
             key_from_metadata: "x-key".to_owned(),
@@ -420,6 +422,7 @@ mod tests {
             [("theirs", vec!["me".to_owned()])]
         );
         assert_eq!(records[0].1[0].headers[0].1, "me");
+
         let by_resource = SignalRoute {
             partition: Some(PartitionKey::Resource),
             ..default_route()

@@ -308,6 +308,7 @@ mod tests {
             "rateLimitingSampling": {"maxTracesPerSecond": 5},
         });
         let usual = [("/health", 0.0), ("/pay", 1.0)];
+
         for (service, expected) in [
             (
                 "other",

@@ -73,6 +73,7 @@ impl ActionBlock {
                 format!("is required for action {name}"),
             ));
         }
+
         let sources = [
             ("value", self.value.is_some()),
             ("from_attribute", !self.from_attribute.is_empty()),
@@ -81,15 +82,15 @@ impl ActionBlock {
         let given = sources.into_iter().filter(|(_, is_given)| *is_given);
         let given: Vec<&str> = given.map(|(argument, _)| argument).collect();
         let takes_value = matches!(&*name, "insert" | "update" | "upsert");
-        let useless = |argument| {
+        let unused = |argument| {
             Err(ArgumentError::new(
                 argument,
                 format!("is not used by action {name}"),
             ))
         };
         match *given {
-            [argument, ..] if !takes_value => return useless(argument),
-            [] if !takes_value && self.default_value.is_some() => return useless("default_value"),
+            [argument, ..] if !takes_value => return unused(argument),
+            [] if !takes_value && self.default_value.is_some() => return unused("default_value"),
             [] if takes_value && self.default_value.is_none() => {
                 let reason = "must be set unless from_attribute or from_context is set";
                 return Err(ArgumentError::new("value", reason));
@@ -103,11 +104,12 @@ impl ActionBlock {
             _ => {}
         }
         if has_pattern && (takes_value || name == "convert") {
-            return useless("pattern");
+            return unused("pattern");
         }
         if !self.converted_type.is_empty() && name != "convert" {
-            return useless("converted_type");
+            return unused("converted_type");
         }
+
         let pattern = || {
             if has_pattern {
                 search(&self.pattern)
@@ -117,6 +119,7 @@ impl ActionBlock {
                 Ok(None)
             }
         };
+
         let operation = match &*name {
             "insert" => AttributeOperation::Insert(self.source()?),
             "update" => AttributeOperation::Update(self.source()?),
@@ -141,6 +144,7 @@ impl ActionBlock {
                 return Err(ArgumentError::new("action", reason));
             }
         };
+
         Ok(AttributeAction {
             key: self.key.clone(),
             default: self
@@ -299,16 +303,16 @@ impl BoundAction<'_> {
                 }
             }
             AttributeOperation::Hash(pattern) => {
-                if let Some(hashed) = list.get(key).map(|value| hash(&value.view())) {
+                if let Some(hashed) = list.get(key).map(|value| hash_value(&value.view())) {
                     list.set(key, hashed);
                 }
                 if let Some(pattern) = pattern {
-                    list.update(|key, value| pattern.is_match(key).then(|| hash(&value)));
+                    list.update(|key, value| pattern.is_match(key).then(|| hash_value(&value)));
                 }
             }
             AttributeOperation::Extract(extraction) => extraction.apply(key, list),
             AttributeOperation::Convert(wanted) => {
-                let found = list.get(key).map(|value| wanted.of(&value.view()));
+                let found = list.get(key).map(|value| wanted.convert(&value.view()));
                 if let Some(Some(converted)) = found {
                     list.set(key, converted);
                 }
@@ -358,7 +362,7 @@ impl RegexExtraction {
 }
 
 /// Hashes a value like the Collector. Composite values become an empty string.
-fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
+fn hash_value(value: &AttributeValue<'_>) -> Encoded<'static> {
     let sum = match value {
         AttributeValue::Text(text) => Sha256::digest(text),
         AttributeValue::Bool(value) => Sha256::digest([u8::from(*value)]),
@@ -371,7 +375,7 @@ fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
 
 impl TargetType {
     /// Converts a value. Returns `None` if it already has this type or cannot be converted.
-    fn of(self, value: &AttributeValue<'_>) -> Option<Encoded<'static>> {
+    fn convert(self, value: &AttributeValue<'_>) -> Option<Encoded<'static>> {
         use AttributeValue::{Bool, Double, Int, Text};
         match (self, value) {
             (Self::Text, Text(_)) | (Self::Int, Int(_)) | (Self::Double, Double(_)) => None,

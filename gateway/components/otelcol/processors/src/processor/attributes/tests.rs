@@ -14,7 +14,7 @@ use support::testing::decode;
 
 use super::*;
 
-fn pair(key: &str, value: Value) -> KeyValue {
+fn typed_attribute(key: &str, value: Value) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue { value: Some(value) }),
@@ -22,15 +22,15 @@ fn pair(key: &str, value: Value) -> KeyValue {
     }
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
-    pair(key, Value::StringValue(value.to_owned()))
+fn text_attribute(key: &str, value: &str) -> KeyValue {
+    typed_attribute(key, Value::StringValue(value.to_owned()))
 }
 
-fn int(key: &str, value: i64) -> KeyValue {
-    pair(key, Value::IntValue(value))
+fn int_attribute(key: &str, value: i64) -> KeyValue {
+    typed_attribute(key, Value::IntValue(value))
 }
 
-fn editor(signal: Signal, arguments: &str) -> AttributeEditor {
+fn build_editor(signal: Signal, arguments: &str) -> AttributeEditor {
     let text = format!("{arguments}\noutput {{ }}");
     let arguments: Arguments = decode(&text).unwrap();
     let selection = ItemSelection::new(
@@ -45,18 +45,21 @@ fn editor(signal: Signal, arguments: &str) -> AttributeEditor {
     }
 }
 
-fn record(attributes: Vec<KeyValue>) -> LogRecord {
+fn log_record(attributes: Vec<KeyValue>) -> LogRecord {
     LogRecord {
         attributes,
         ..LogRecord::default()
     }
 }
 
-fn logs(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
+fn logs_request(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
     ExportLogsServiceRequest {
         resource_logs: vec![ResourceLogs {
             resource: Some(OtlpResource {
-                attributes: vec![text("host.type", "n1"), text("service.name", "shop")],
+                attributes: vec![
+                    text_attribute("host.type", "n1"),
+                    text_attribute("service.name", "shop"),
+                ],
                 ..OtlpResource::default()
             }),
             scope_logs: vec![ScopeLogs {
@@ -74,9 +77,9 @@ fn logs(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
 }
 
 /// Applies an action to a log record's attributes.
-fn acted(action: &str, attributes: Vec<KeyValue>, context: &BatchContext) -> Vec<KeyValue> {
-    let editor = editor(Signal::Logs, &format!("action {{\n{action}\n}}"));
-    let body = logs(vec![record(attributes.clone())]).encode_to_vec();
+fn apply_action(action: &str, attributes: Vec<KeyValue>, context: &BatchContext) -> Vec<KeyValue> {
+    let editor = build_editor(Signal::Logs, &format!("action {{\n{action}\n}}"));
+    let body = logs_request(vec![log_record(attributes.clone())]).encode_to_vec();
     match editor.edit(Signal::Logs, &body, context, &mut protos::Unmetered) {
         None => attributes,
         Some(body) => {
@@ -94,132 +97,137 @@ fn acted(action: &str, attributes: Vec<KeyValue>, context: &BatchContext) -> Vec
 
 #[test]
 fn actions_match_the_collector() {
-    let sha = |hex: &str| text("a", hex);
+    let sha = |hex: &str| text_attribute("a", hex);
     let table = [
         (
             "key = \"a\"\naction = \"insert\"\nvalue = 123",
             vec![],
-            vec![int("a", 123)],
+            vec![int_attribute("a", 123)],
         ),
         (
             "key = \"a\"\naction = \"INSERT\"\nvalue = 1",
-            vec![text("a", "x")],
-            vec![text("a", "x")],
+            vec![text_attribute("a", "x")],
+            vec![text_attribute("a", "x")],
         ),
         (
             "key = \"a\"\naction = \"insert\"\nfrom_attribute = \"b\"",
-            vec![int("b", 2)],
-            vec![int("b", 2), int("a", 2)],
+            vec![int_attribute("b", 2)],
+            vec![int_attribute("b", 2), int_attribute("a", 2)],
         ),
         (
             "key = \"a\"\naction = \"insert\"\nfrom_attribute = \"b\"",
-            vec![int("c", 2)],
-            vec![int("c", 2)],
+            vec![int_attribute("c", 2)],
+            vec![int_attribute("c", 2)],
         ),
         (
             "key = \"a\"\naction = \"update\"\nvalue = true",
-            vec![int("b", 2)],
-            vec![int("b", 2)],
+            vec![int_attribute("b", 2)],
+            vec![int_attribute("b", 2)],
         ),
         (
             "key = \"a\"\naction = \"update\"\nvalue = 1.5",
-            vec![int("a", 2)],
-            vec![pair("a", Value::DoubleValue(1.5))],
+            vec![int_attribute("a", 2)],
+            vec![typed_attribute("a", Value::DoubleValue(1.5))],
         ),
         (
             "key = \"a\"\naction = \"upsert\"\nvalue = \"new\"",
-            vec![int("a", 2), int("b", 3)],
-            vec![text("a", "new"), int("b", 3)],
+            vec![int_attribute("a", 2), int_attribute("b", 3)],
+            vec![text_attribute("a", "new"), int_attribute("b", 3)],
         ),
         (
             "key = \"a\"\naction = \"upsert\"\nvalue = convert.nonsensitive(\"s\")",
             vec![],
-            vec![text("a", "s")],
+            vec![text_attribute("a", "s")],
         ),
         (
             "key = \"a\"\naction = \"delete\"",
-            vec![int("a", 2), int("ab", 3)],
-            vec![int("ab", 3)],
+            vec![int_attribute("a", 2), int_attribute("ab", 3)],
+            vec![int_attribute("ab", 3)],
         ),
         (
             "key = \"a\"\npattern = \"^b\"\naction = \"delete\"",
-            vec![int("a", 2), int("b1", 3), int("cb", 4)],
-            vec![int("cb", 4)],
+            vec![
+                int_attribute("a", 2),
+                int_attribute("b1", 3),
+                int_attribute("cb", 4),
+            ],
+            vec![int_attribute("cb", 4)],
         ),
         // Expected values come from commands such as `printf 'x' | sha256sum`.
         (
             "key = \"a\"\naction = \"hash\"",
-            vec![text("a", "x")],
+            vec![text_attribute("a", "x")],
             vec![sha(
                 "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881",
             )],
         ),
         (
             "key = \"a\"\naction = \"hash\"",
-            vec![int("a", 1)],
+            vec![int_attribute("a", 1)],
             vec![sha(
                 "7c9fa136d4413fa6173637e883b6998d32e1d675f88cddff9dcbcf331820f4b8",
             )],
         ),
         (
             "pattern = \"a\"\naction = \"hash\"",
-            vec![pair("a", Value::BoolValue(true))],
+            vec![typed_attribute("a", Value::BoolValue(true))],
             vec![sha(
                 "4bf5122f344554c53bde2ebb8cd2b7e3d1600ad631c385a5d7cce23c7785459a",
             )],
         ),
         (
             "key = \"a\"\naction = \"hash\"",
-            vec![pair("a", Value::BytesValue(vec![1]))],
-            vec![text("a", "")],
+            vec![typed_attribute("a", Value::BytesValue(vec![1]))],
+            vec![text_attribute("a", "")],
         ),
         (
             "key = \"a\"\naction = \"extract\"\npattern = `^/v1/(?P<id>.*)/(?P<b>\\w*)(?P<c>z)?$`",
-            vec![text("a", "/v1/42/up"), int("b", 1)],
+            vec![text_attribute("a", "/v1/42/up"), int_attribute("b", 1)],
             vec![
-                text("a", "/v1/42/up"),
-                text("b", "up"),
-                text("id", "42"),
-                text("c", ""),
+                text_attribute("a", "/v1/42/up"),
+                text_attribute("b", "up"),
+                text_attribute("id", "42"),
+                text_attribute("c", ""),
             ],
         ),
         (
             "key = \"a\"\naction = \"extract\"\npattern = `(?P<b>.)`",
-            vec![int("a", 1)],
-            vec![int("a", 1)],
+            vec![int_attribute("a", 1)],
+            vec![int_attribute("a", 1)],
         ),
         (
             "key = \"a\"\naction = \"convert\"\nconverted_type = \"int\"",
-            vec![text("a", "-7")],
-            vec![int("a", -7)],
+            vec![text_attribute("a", "-7")],
+            vec![int_attribute("a", -7)],
         ),
         (
             "key = \"a\"\naction = \"convert\"\nconverted_type = \"int\"",
-            vec![text("a", "7.5")],
-            vec![text("a", "7.5")],
+            vec![text_attribute("a", "7.5")],
+            vec![text_attribute("a", "7.5")],
         ),
         (
             "key = \"a\"\naction = \"convert\"\nconverted_type = \"int\"",
-            vec![pair("a", Value::DoubleValue(-7.9))],
-            vec![int("a", -7)],
+            vec![typed_attribute("a", Value::DoubleValue(-7.9))],
+            vec![int_attribute("a", -7)],
         ),
         (
             "key = \"a\"\naction = \"convert\"\nconverted_type = \"double\"",
-            vec![text("a", "1e3")],
-            vec![pair("a", Value::DoubleValue(1000.0))],
+            vec![text_attribute("a", "1e3")],
+            vec![typed_attribute("a", Value::DoubleValue(1000.0))],
         ),
         (
             "key = \"a\"\naction = \"convert\"\nconverted_type = \"string\"",
-            vec![pair("a", Value::BoolValue(false))],
-            vec![text("a", "false")],
+            vec![typed_attribute("a", Value::BoolValue(false))],
+            vec![text_attribute("a", "false")],
         ),
     ];
+
     for (action, given, expected) in table {
         let sorted = |mut list: Vec<KeyValue>| {
             list.sort_by(|one, other| one.key.cmp(&other.key));
             list
         };
-        let after = acted(action, given, &BatchContext::default());
+        let after = apply_action(action, given, &BatchContext::default());
         assert_eq!(sorted(after), sorted(expected), "{action}");
     }
 }
@@ -242,8 +250,15 @@ fn from_context_reads_request_metadata() {
         ("auth.other", None),
     ] {
         let action = format!("key = \"k\"\naction = \"upsert\"\nfrom_context = \"{from}\"");
-        let expected: Vec<_> = expected.map(|value| text("k", value)).into_iter().collect();
-        assert_eq!(acted(&action, Vec::new(), &context), expected, "{from}");
+        let expected: Vec<_> = expected
+            .map(|value| text_attribute("k", value))
+            .into_iter()
+            .collect();
+        assert_eq!(
+            apply_action(&action, Vec::new(), &context),
+            expected,
+            "{from}"
+        );
     }
 }
 
@@ -288,22 +303,22 @@ fn errors_name_missing_and_unused_arguments() {
         ),
     ] {
         let text = format!("action {{\n{action}\n}}\noutput {{ }}");
-        let wrong = decode::<Arguments>(&text).unwrap_err();
+        let error = decode::<Arguments>(&text).unwrap_err();
         assert!(
-            wrong.contains(&format!("error: {named} ")) || wrong.contains(named),
-            "{wrong}"
+            error.contains(&format!("error: {named} ")) || error.contains(named),
+            "{error}"
         );
     }
 }
 
 /// Returns the names of the records that a match block selects.
-fn selected(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
-    let editor = editor(
+fn selected_names(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
+    let editor = build_editor(
         Signal::Logs,
         &format!("{block}\naction {{\nkey = \"hit\"\naction = \"upsert\"\nvalue = 1\n}}"),
     );
     let all = records.iter().map(|(_, record)| record.clone()).collect();
-    let body = logs(all).encode_to_vec();
+    let body = logs_request(all).encode_to_vec();
     let after = editor.edit(
         Signal::Logs,
         &body,
@@ -326,23 +341,29 @@ fn log_selection_matches_the_collector() {
         attributes,
         ..LogRecord::default()
     };
-    let said = |text: &str| Value::StringValue(text.to_owned());
+    let string = |text: &str| Value::StringValue(text.to_owned());
     let records = [
         (
             "info",
             with(
                 9,
                 "INFO",
-                said("order 1"),
-                vec![text("env", "dev"), int("n", 1)],
+                string("order 1"),
+                vec![text_attribute("env", "dev"), int_attribute("n", 1)],
             ),
         ),
         (
             "error",
-            with(17, "error", said("no order"), vec![text("env", "prod")]),
+            with(
+                17,
+                "error",
+                string("no order"),
+                vec![text_attribute("env", "prod")],
+            ),
         ),
         ("bare", with(0, "", Value::IntValue(5), vec![])),
     ];
+
     let strict = "match_type = \"strict\"";
     let regexp = "match_type = \"regexp\"";
     let table: &[(String, &[&str])] = &[
@@ -420,8 +441,9 @@ fn log_selection_matches_the_collector() {
             &["info", "error", "bare"],
         ),
     ];
+
     for (block, expected) in table {
-        assert_eq!(selected(block, &records), *expected, "{block}");
+        assert_eq!(selected_names(block, &records), *expected, "{block}");
     }
 }
 
@@ -434,7 +456,7 @@ fn spans_are_selected_by_service_name_and_kind() {
     };
     let service = |name: Option<&str>| ResourceSpans {
         resource: name.map(|name| OtlpResource {
-            attributes: vec![text("service.name", name)],
+            attributes: vec![text_attribute("service.name", name)],
             ..OtlpResource::default()
         }),
         scope_spans: vec![ScopeSpans {
@@ -447,6 +469,7 @@ fn spans_are_selected_by_service_name_and_kind() {
         resource_spans: vec![service(Some("a")), service(None)],
     }
     .encode_to_vec();
+
     for (block, expected) in [
         ("services = [\"a\"]", [true, true, false, false]),
         (
@@ -467,7 +490,7 @@ fn spans_are_selected_by_service_name_and_kind() {
             "include {{\nmatch_type = \"strict\"\n{block}\n}}\n\
              action {{\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}}"
         );
-        let after = editor(Signal::Traces, &arguments)
+        let after = build_editor(Signal::Traces, &arguments)
             .edit(
                 Signal::Traces,
                 &body,
@@ -514,6 +537,7 @@ fn only_selected_metrics_are_modified() {
         }],
     }
     .encode_to_vec();
+
     for (block, expected) in [
         ("", [2, 1]),
         (
@@ -531,7 +555,7 @@ fn only_selected_metrics_are_modified() {
         ),
     ] {
         let action = "action {\nkey = \"hit\"\naction = \"insert\"\nvalue = 1\n}";
-        let after = editor(Signal::Metrics, &format!("{block}\n{action}"))
+        let after = build_editor(Signal::Metrics, &format!("{block}\n{action}"))
             .edit(
                 Signal::Metrics,
                 &body,
@@ -565,7 +589,7 @@ fn only_selected_metrics_are_modified() {
 
 #[test]
 fn match_properties_must_fit_the_signal() {
-    for (signal, block, said) in [
+    for (signal, block, expected) in [
         (
             Signal::Logs,
             "span_names = [\"a\"]",
@@ -596,7 +620,7 @@ fn match_properties_must_fit_the_signal() {
         let arguments: Arguments = decode(&text).unwrap();
         let error = ItemSelection::new(signal, arguments.include.as_ref(), None).unwrap_err();
         assert!(
-            error.argument == "include" && error.message.contains(said),
+            error.argument == "include" && error.message.contains(expected),
             "{error}"
         );
     }
@@ -604,11 +628,11 @@ fn match_properties_must_fit_the_signal() {
 
 #[test]
 fn unchanged_request_is_not_reencoded() {
-    let editor = editor(
+    let editor = build_editor(
         Signal::Logs,
         "action {\nkey = \"absent\"\naction = \"delete\"\n}",
     );
-    let body = logs(vec![record(vec![text("a", "b")])]).encode_to_vec();
+    let body = logs_request(vec![log_record(vec![text_attribute("a", "b")])]).encode_to_vec();
     assert_eq!(
         editor.edit(
             Signal::Logs,

@@ -21,7 +21,7 @@ const COPIES: usize = 4;
 const GROUP_BYTES: usize = 512;
 
 /// Moves the attributes `keys` from items to their resources. Returns `None` if nothing changes.
-pub(super) fn regroup(
+pub(super) fn regroup_request(
     signal: Signal,
     body: &[u8],
     keys: &[String],
@@ -33,6 +33,7 @@ pub(super) fn regroup(
         keys,
         ..ItemSplitter::default()
     };
+
     for resource in resources(body) {
         groups.recent.clear();
         let scopes = resource.scopes();
@@ -56,11 +57,12 @@ pub(super) fn regroup(
                     }
                 };
                 let (moved, rest) = splitter.split(entry, attributes);
-                let group = groups.of(resource, moved, meter)?;
+                let group = groups.group_for(resource, moved, meter)?;
                 write::bytes(&mut group.scope(scope, meter)?.entries, INNER, rest);
             }
         }
     }
+
     Some(groups.encode()).filter(|regrouped| regrouped != body)
 }
 
@@ -115,14 +117,14 @@ impl<'a> ItemSplitter<'a> {
     }
 }
 
-fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+fn nested_messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     let fields = Fields::new(message).filter(move |field| field.number == number);
     fields.filter_map(|field| field.value.bytes())
 }
 
 /// The key of an encoded attribute.
 fn key_of(attribute: &[u8]) -> &[u8] {
-    messages(attribute, 1).last().unwrap_or_default()
+    nested_messages(attribute, 1).last().unwrap_or_default()
 }
 
 fn has_key(attributes: &[&[u8]], key: &[u8]) -> bool {
@@ -140,7 +142,7 @@ struct ParentFields<'a> {
 struct ResourceGroups<'a> {
     list: Vec<ResourceGroup<'a>>,
     /// Group index by attributes and schema URL.
-    places: HashMap<Vec<u8>, usize>,
+    indices: HashMap<Vec<u8>, usize>,
     /// Group index by moved attributes, cached for the current resource.
     recent: HashMap<Vec<&'a [u8]>, usize>,
 }
@@ -150,7 +152,7 @@ struct ResourceGroup<'a> {
     identity: Vec<u8>,
     schema_url: &'a str,
     scopes: Vec<ScopeGroup<'a>>,
-    places: HashMap<(&'a [u8], &'a str), usize>,
+    indices: HashMap<(&'a [u8], &'a str), usize>,
 }
 
 /// A scope and its items.
@@ -159,7 +161,7 @@ struct ScopeGroup<'a> {
     /// Encoded items, including their field tags.
     entries: Vec<u8>,
     metrics: Vec<MetricGroup>,
-    places: HashMap<(u32, Vec<u8>, Vec<u8>), usize>,
+    indices: HashMap<(u32, Vec<u8>, Vec<u8>), usize>,
 }
 
 /// A metric and its data points.
@@ -171,31 +173,31 @@ struct MetricGroup {
 
 impl<'a> ResourceGroups<'a> {
     /// Returns the group for an item of `resource` from which the attributes `moved` were taken.
-    fn of(
+    fn group_for(
         &mut self,
         resource: ParentFields<'a>,
         moved: &[&'a [u8]],
         meter: &mut dyn MemoryMeter,
     ) -> Option<&mut ResourceGroup<'a>> {
-        let place = match self.recent.get(moved) {
-            Some(place) => *place,
+        let index = match self.recent.get(moved) {
+            Some(index) => *index,
             None => {
                 let groups = self.list.len();
-                let place = self.find(resource, moved);
-                if place == groups {
+                let index = self.find(resource, moved);
+                if index == groups {
                     charge_group(meter, resource.identity.len() + resource.schema_url.len())?;
                 }
-                self.recent.insert(moved.to_vec(), place);
-                place
+                self.recent.insert(moved.to_vec(), index);
+                index
             }
         };
-        Some(&mut self.list[place])
+        Some(&mut self.list[index])
     }
 
     fn find(&mut self, resource: ParentFields<'a>, moved: &[&'a [u8]]) -> usize {
-        let kept = messages(resource.identity, ATTRIBUTES);
-        let kept = kept.filter(|attribute| !has_key(moved, key_of(attribute)));
-        let attributes: Vec<&[u8]> = kept.chain(moved.iter().copied()).collect();
+        let remaining = nested_messages(resource.identity, ATTRIBUTES);
+        let remaining = remaining.filter(|attribute| !has_key(moved, key_of(attribute)));
+        let attributes: Vec<&[u8]> = remaining.chain(moved.iter().copied()).collect();
         let mut sorted = attributes.clone();
         sorted.sort_unstable();
         let mut key = Vec::new();
@@ -203,7 +205,8 @@ impl<'a> ResourceGroups<'a> {
         for attribute in sorted {
             write::bytes(&mut key, ATTRIBUTES, attribute);
         }
-        *self.places.entry(key).or_insert_with(|| {
+
+        *self.indices.entry(key).or_insert_with(|| {
             let mut identity = Vec::new();
             for attribute in attributes {
                 write::bytes(&mut identity, ATTRIBUTES, attribute);
@@ -217,7 +220,7 @@ impl<'a> ResourceGroups<'a> {
                 identity,
                 schema_url: resource.schema_url,
                 scopes: Vec::new(),
-                places: HashMap::new(),
+                indices: HashMap::new(),
             });
             self.list.len() - 1
         })
@@ -242,20 +245,24 @@ impl<'a> ResourceGroups<'a> {
         }
         let Some((kind, field, data)) = found.filter(|_| Metric::new(metric).count_points() > 0)
         else {
-            let scope = self.of(resource, &[], meter)?.scope(scope, meter)?;
+            let scope = self.group_for(resource, &[], meter)?.scope(scope, meter)?;
             write::bytes(&mut scope.entries, INNER, metric);
             return Some(());
         };
+
         let mut rest = Vec::new();
         for field in Fields::new(data).filter(|field| field.number != POINTS) {
             rest.extend_from_slice(field.raw);
         }
         let key = (field, head, rest);
-        for point in messages(data, POINTS) {
+
+        for point in nested_messages(data, POINTS) {
             let (moved, point) = splitter.split(point, kind.attributes());
-            let scope = self.of(resource, moved, meter)?.scope(scope, meter)?;
-            let place = match scope.places.get(&key) {
-                Some(place) => *place,
+            let scope = self
+                .group_for(resource, moved, meter)?
+                .scope(scope, meter)?;
+            let index = match scope.indices.get(&key) {
+                Some(index) => *index,
                 None => {
                     charge_group(meter, key.1.len() + key.2.len())?;
                     scope.metrics.push(MetricGroup {
@@ -263,12 +270,12 @@ impl<'a> ResourceGroups<'a> {
                         field,
                         data: key.2.clone(),
                     });
-                    let place = scope.metrics.len() - 1;
-                    scope.places.insert(key.clone(), place);
-                    place
+                    let index = scope.metrics.len() - 1;
+                    scope.indices.insert(key.clone(), index);
+                    index
                 }
             };
-            write::bytes(&mut scope.metrics[place].data, POINTS, point);
+            write::bytes(&mut scope.metrics[index].data, POINTS, point);
         }
         Some(())
     }
@@ -301,20 +308,20 @@ impl<'a> ResourceGroup<'a> {
         meter: &mut dyn MemoryMeter,
     ) -> Option<&mut ScopeGroup<'a>> {
         let scopes = self.scopes.len();
-        let place = self.places.entry((scope.identity, scope.schema_url));
-        let place = *place.or_insert_with(|| {
+        let index = self.indices.entry((scope.identity, scope.schema_url));
+        let index = *index.or_insert_with(|| {
             self.scopes.push(ScopeGroup {
                 scope,
                 entries: Vec::new(),
                 metrics: Vec::new(),
-                places: HashMap::new(),
+                indices: HashMap::new(),
             });
             self.scopes.len() - 1
         });
-        if place == scopes {
+        if index == scopes {
             charge_group(meter, scope.identity.len() + scope.schema_url.len())?;
         }
-        Some(&mut self.scopes[place])
+        Some(&mut self.scopes[index])
     }
 }
 
@@ -346,15 +353,16 @@ mod tests {
 
     use super::*;
 
-    fn regrouped(signal: Signal, request: &Value, keys: &[&str]) -> Value {
+    fn regroup_json(signal: Signal, request: &Value, keys: &[&str]) -> Value {
         let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
         let request = request.to_string();
         let body = json::to_protobuf(signal, request.as_bytes(), &Budget::default()).unwrap();
-        let regrouped = regroup(signal, &body, &keys, &mut protos::Unmetered).unwrap_or(body);
+        let regrouped =
+            regroup_request(signal, &body, &keys, &mut protos::Unmetered).unwrap_or(body);
         serde_json::from_str(&json::from_protobuf(signal, &regrouped).unwrap()).unwrap()
     }
 
-    fn attributes(pairs: &[(&str, &str)]) -> Value {
+    fn json_attributes(pairs: &[(&str, &str)]) -> Value {
         let pair =
             |(key, value): &(&str, &str)| json!({"key": key, "value": {"stringValue": value}});
         pairs.iter().map(pair).collect()
@@ -391,9 +399,9 @@ mod tests {
     const LOGS: [&str; 3] = ["resourceLogs", "scopeLogs", "logRecords"];
 
     fn log_group(resource: &[(&str, &str)], records: &[&[(&str, &str)]]) -> Value {
-        let record = |pairs: &&[(&str, &str)]| json!({"attributes": attributes(pairs)});
+        let record = |pairs: &&[(&str, &str)]| json!({"attributes": json_attributes(pairs)});
         json!({
-            "resource": {"attributes": attributes(resource)},
+            "resource": {"attributes": json_attributes(resource)},
             "scopeLogs": [{"logRecords": records.iter().map(record).collect::<Value>()}]
         })
     }
@@ -404,13 +412,13 @@ mod tests {
             log_group(&[("host", "a")], &[&[("host", "b"), ("n", "1")], &[("n", "2")]]),
             log_group(&[("host", "b")], &[&[("n", "3")], &[("host", "a")], &[("zone", "z")]])
         ]});
-        let found = regrouped(Signal::Logs, &request, &["host", "zone"]);
+        let found = regroup_json(Signal::Logs, &request, &["host", "zone"]);
         assert_eq!(
             resources_of(&found, LOGS),
             ["host=b:2", "host=a:2", "host=b,zone=z:1"]
         );
         let first = &found["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0];
-        assert_eq!(first["attributes"], attributes(&[("n", "1")]));
+        assert_eq!(first["attributes"], json_attributes(&[("n", "1")]));
     }
 
     #[test]
@@ -418,13 +426,14 @@ mod tests {
         let same = || log_group(&[("a", "1"), ("b", "2")], &[&[]]);
         let turned = log_group(&[("b", "2"), ("a", "1")], &[&[], &[]]);
         let request = json!({"resourceLogs": [same(), log_group(&[], &[&[]]), turned, same()]});
-        let found = regrouped(Signal::Logs, &request, &[]);
+        let found = regroup_json(Signal::Logs, &request, &[]);
         assert_eq!(resources_of(&found, LOGS), ["a=1,b=2:4", ":1"]);
     }
 
     #[test]
     fn data_points_keep_their_metric() {
-        let point = |host: &str| json!({"asInt": "1", "attributes": attributes(&[("host", host)])});
+        let point =
+            |host: &str| json!({"asInt": "1", "attributes": json_attributes(&[("host", host)])});
         let metric = |name: &str, hosts: &[&str]| {
             let points: Value = hosts.iter().map(|host| point(host)).collect();
             json!({"name": name, "unit": "1", "sum": {
@@ -433,7 +442,7 @@ mod tests {
         };
         let metrics = json!([metric("m", &["a", "b", "a"]), metric("n", &["b"])]);
         let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
-        let found = regrouped(Signal::Metrics, &request, &["host"]);
+        let found = regroup_json(Signal::Metrics, &request, &["host"]);
         let lists = ["resourceMetrics", "scopeMetrics", "metrics"];
         assert_eq!(resources_of(&found, lists), ["host=a:1", "host=b:2"]);
         let sum = &found["resourceMetrics"][0]["scopeMetrics"][0]["metrics"][0]["sum"];
@@ -448,7 +457,7 @@ mod tests {
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Logs, request.as_bytes(), &Budget::default());
         assert_eq!(
-            regroup(
+            regroup_request(
                 Signal::Logs,
                 &body.unwrap(),
                 &["none".to_owned()],

@@ -9,15 +9,15 @@ use support::testing::decode;
 
 use super::*;
 
-fn arguments(text: &str) -> Result<Arguments, String> {
+fn decode_arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
-fn sampler(text: &str) -> ProbabilisticSampler {
-    ProbabilisticSampler::of(&arguments(text).unwrap())
+fn build_sampler(text: &str) -> ProbabilisticSampler {
+    ProbabilisticSampler::from_arguments(&decode_arguments(text).unwrap())
 }
 
-fn pair(key: &str, value: Value) -> KeyValue {
+fn typed_attribute(key: &str, value: Value) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue { value: Some(value) }),
@@ -25,7 +25,7 @@ fn pair(key: &str, value: Value) -> KeyValue {
     }
 }
 
-fn traces(spans: Vec<Span>) -> Vec<u8> {
+fn encode_traces(spans: Vec<Span>) -> Vec<u8> {
     let scope_spans = vec![ScopeSpans {
         spans,
         ..ScopeSpans::default()
@@ -37,7 +37,7 @@ fn traces(spans: Vec<Span>) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-fn logs(log_records: Vec<LogRecord>) -> Vec<u8> {
+fn encode_logs(log_records: Vec<LogRecord>) -> Vec<u8> {
     let scope_logs = vec![ScopeLogs {
         log_records,
         ..ScopeLogs::default()
@@ -49,7 +49,7 @@ fn logs(log_records: Vec<LogRecord>) -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
-fn hex(text: &str) -> Vec<u8> {
+fn decode_hex(text: &str) -> Vec<u8> {
     let digits = (0..text.len()).step_by(2).map(|at| &text[at..at + 2]);
     digits
         .map(|byte| u8::from_str_radix(byte, 16).unwrap())
@@ -57,13 +57,13 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 /// Builds the sampler for a golden row.
-fn of_row(row: &Json) -> ProbabilisticSampler {
+fn sampler_for(row: &Json) -> ProbabilisticSampler {
     let source = if row["record"] == true {
         "record"
     } else {
         "traceID"
     };
-    sampler(&format!(
+    build_sampler(&format!(
         "mode = {}\nsampling_percentage = {}\nhash_seed = {}\nfail_closed = {}\n\
          sampling_precision = {}\nattribute_source = {source:?}\nfrom_attribute = \"id\"\n\
          sampling_priority = \"prio\"",
@@ -72,17 +72,17 @@ fn of_row(row: &Json) -> ProbabilisticSampler {
 }
 
 /// Samples a row's span. Returns its trace state, or null if it is dropped.
-fn span(row: &Json) -> Json {
+fn sample_span(row: &Json) -> Json {
     let text = |name: &str| row[name].as_str().unwrap().to_owned();
     let priority = Some(text("priority")).filter(|priority| !priority.is_empty());
-    let priority = priority.map(|priority| pair(PRIORITY, Value::StringValue(priority)));
-    let body = traces(vec![Span {
-        trace_id: hex(&text("trace_id")),
+    let priority = priority.map(|priority| typed_attribute(PRIORITY, Value::StringValue(priority)));
+    let body = encode_traces(vec![Span {
+        trace_id: decode_hex(&text("trace_id")),
         trace_state: text("trace_state"),
         attributes: priority.into_iter().collect(),
         ..Span::default()
     }]);
-    let after = of_row(row).edit(
+    let after = sampler_for(row).edit(
         Signal::Traces,
         &body,
         &mut Dropped::default(),
@@ -103,14 +103,15 @@ fn log_record(row: &Json) -> Json {
             Json::String(text) => Value::StringValue(text.clone()),
             value => Value::IntValue(value.as_i64().unwrap()),
         };
-        pair(key, value)
+        typed_attribute(key, value)
     });
-    let body = logs(vec![LogRecord {
-        trace_id: hex(row["trace_id"].as_str().unwrap()),
+    let body = encode_logs(vec![LogRecord {
+        trace_id: decode_hex(row["trace_id"].as_str().unwrap()),
         attributes: attributes.collect(),
         ..LogRecord::default()
     }]);
-    let after = of_row(row).edit(
+
+    let after = sampler_for(row).edit(
         Signal::Logs,
         &body,
         &mut Dropped::default(),
@@ -120,6 +121,7 @@ fn log_record(row: &Json) -> Json {
     let Some(mut resource) = request.resource_logs.pop() else {
         return Json::Null;
     };
+
     let attributes = resource
         .scope_logs
         .remove(0)
@@ -142,20 +144,20 @@ fn log_record(row: &Json) -> Json {
 #[test]
 fn decisions_match_the_collector() {
     let rows: Vec<Json> = serde_json::from_str(include_str!("golden.json")).unwrap();
-    let wrong = rows.iter().filter_map(|row| {
+    let mismatches = rows.iter().filter_map(|row| {
         let after = match row["signal"].as_str() {
-            Some("traces") => span(row),
+            Some("traces") => sample_span(row),
             _ => log_record(row),
         };
         (after != row["kept"]).then(|| format!("{after} for {row}"))
     });
-    let wrong: Vec<String> = wrong.collect();
+    let mismatches: Vec<String> = mismatches.collect();
     assert!(
-        wrong.is_empty(),
+        mismatches.is_empty(),
         "{} of {}:\n{}",
-        wrong.len(),
+        mismatches.len(),
         rows.len(),
-        wrong.join("\n")
+        mismatches.join("\n")
     );
 }
 
@@ -170,18 +172,18 @@ fn keeps_the_percentage_and_complete_traces() {
             ..Span::default()
         }
     });
-    let body = traces(spans.collect());
+    let body = encode_traces(spans.collect());
     for mode in ["hash_seed", "proportional", "equalizing"] {
         let mut dropped = Dropped::default();
-        let after = sampler(&format!("mode = {mode:?}\nsampling_percentage = 20"))
+        let after = build_sampler(&format!("mode = {mode:?}\nsampling_percentage = 20"))
             .edit(Signal::Traces, &body, &mut dropped, &mut protos::Unmetered)
             .unwrap();
         let after = ExportTraceServiceRequest::decode(&after[..]).unwrap();
-        let kept = &after.resource_spans[0].scope_spans[0].spans;
-        assert_eq!(dropped, [2 * TRACES - kept.len() as u64, 0, 0]);
-        let share = kept.len() as f64 / (2 * TRACES) as f64;
+        let sampled = &after.resource_spans[0].scope_spans[0].spans;
+        assert_eq!(dropped, [2 * TRACES - sampled.len() as u64, 0, 0]);
+        let share = sampled.len() as f64 / (2 * TRACES) as f64;
         assert!((0.19..0.21).contains(&share), "{mode} keeps {share}");
-        let (first, second) = kept.split_at(kept.len() / 2);
+        let (first, second) = sampled.split_at(sampled.len() / 2);
         let ids = |spans: &[Span]| spans.iter().map(|span| span.trace_id.clone()).collect();
         let first: Vec<_> = ids(first);
         let second: Vec<_> = ids(second);
@@ -194,19 +196,19 @@ fn dropped_items_are_counted_by_reason() {
     let span = |trace_id: u8, priority: Option<i64>| Span {
         trace_id: vec![trace_id; 16],
         attributes: priority
-            .map(|value| pair(PRIORITY, Value::IntValue(value)))
+            .map(|value| typed_attribute(PRIORITY, Value::IntValue(value)))
             .into_iter()
             .collect(),
         ..Span::default()
     };
-    let body = traces(vec![
+    let body = encode_traces(vec![
         span(0xff, None),
         span(1, None),
         span(0xff, Some(0)),
         span(0, None),
     ]);
     let mut dropped = Dropped::default();
-    let sampler = sampler("mode = \"proportional\"\nsampling_percentage = 50");
+    let sampler = build_sampler("mode = \"proportional\"\nsampling_percentage = 50");
     let after = sampler
         .edit(Signal::Traces, &body, &mut dropped, &mut protos::Unmetered)
         .unwrap();
@@ -227,7 +229,10 @@ fn percentage_and_precision_are_validated() {
         ("mode = \"random\"", "mode"),
         ("attribute_source = \"traceid\"", "attribute_source"),
     ] {
-        assert!(arguments(text).unwrap_err().contains(named), "{text}");
+        assert!(
+            decode_arguments(text).unwrap_err().contains(named),
+            "{text}"
+        );
     }
-    assert!(arguments("sampling_percentage = 150").is_ok());
+    assert!(decode_arguments("sampling_percentage = 150").is_ok());
 }

@@ -60,23 +60,23 @@ impl MaskFunction {
     /// Masks every match of `pattern`. Returns `None` if there is none.
     pub(super) fn mask_matches(&self, pattern: &Regex, text: &str) -> Option<String> {
         syntax::pattern::replace_matches(pattern, text, |matched, out| {
-            out.push_str(&self.of(matched))
+            out.push_str(&self.replacement_for(matched))
         })
     }
 
-    fn of(&self, text: &str) -> Cow<'_, str> {
+    fn replacement_for(&self, text: &str) -> Cow<'_, str> {
         Cow::Owned(match self {
             Self::Constant(mask) => return Cow::Borrowed(mask),
             Self::Md5 => format!("{:x}", Md5::digest(text)),
             Self::Sha1 => format!("{:x}", Sha1::digest(text)),
             Self::Sha3 => format!("{:x}", Sha3_256::digest(text)),
-            Self::HmacSha256(key) => sign(hmac::HMAC_SHA256, key, text),
-            Self::HmacSha512(key) => sign(hmac::HMAC_SHA512, key, text),
+            Self::HmacSha256(key) => hmac_hex(hmac::HMAC_SHA256, key, text),
+            Self::HmacSha512(key) => hmac_hex(hmac::HMAC_SHA512, key, text),
         })
     }
 }
 
-fn sign(algorithm: hmac::Algorithm, key: &Secret, text: &str) -> String {
+fn hmac_hex(algorithm: hmac::Algorithm, key: &Secret, text: &str) -> String {
     let key = hmac::Key::new(algorithm, key.expose().as_bytes());
     HEXLOWER.encode(hmac::sign(&key, text.as_bytes()).as_ref())
 }
@@ -91,7 +91,10 @@ mod tests {
             (MaskFunction::HmacSha256("Jefe".into()), "5bdcc146bf60754e"),
             (MaskFunction::HmacSha512("Jefe".into()), "164b7a7bfcf819e2"),
         ] {
-            assert!(mask.of("what do ya want for nothing?").starts_with(prefix));
+            assert!(
+                mask.replacement_for("what do ya want for nothing?")
+                    .starts_with(prefix)
+            );
         }
     }
 }

@@ -71,9 +71,12 @@ impl RedactionRules {
             patterns.map_err(|error| ArgumentError::new(name, format!("is invalid: {error}")))
         };
         let allowed_keys = arguments.allowed_keys.iter().cloned();
-        let said = ATTRIBUTES.into_iter().chain(BODY);
-        let said = said.flat_map(|(keys, count)| keys.into_iter().chain([count]));
-        let allowed_keys = allowed_keys.chain(said.map(str::to_owned)).collect();
+        let summary_keys = ATTRIBUTES.into_iter().chain(BODY);
+        let summary_keys = summary_keys.flat_map(|(keys, count)| keys.into_iter().chain([count]));
+        let allowed_keys = allowed_keys
+            .chain(summary_keys.map(str::to_owned))
+            .collect();
+
         Ok(Self {
             allowed_keys: (!arguments.allow_all_keys).then_some(allowed_keys),
             ignored_keys: arguments.ignored_keys.iter().cloned().collect(),
@@ -151,7 +154,7 @@ impl RedactionRules {
         let span = Span::new(message.bytes());
         self.attributes(message);
         if self.sanitizers.sanitizes_span_names()
-            && !has(&self.allowed_values, span.name())
+            && !matches_any(&self.allowed_values, span.name())
             && let Some(name) = self.sanitizers.span_name(span)
         {
             message.set_text(NAME_FIELD, name);
@@ -172,6 +175,7 @@ impl RedactionRules {
                 stays
             });
         }
+
         list.update(|key, value| {
             if self.ignores(key) {
                 report.ignored.record(key);
@@ -182,11 +186,11 @@ impl RedactionRules {
                 value if self.all_types => value.to_text(),
                 _ => Cow::Borrowed(""),
             };
-            if has(&self.allowed_values, &text) {
+            if matches_any(&self.allowed_values, &text) {
                 report.allowed.record(key);
                 return None;
             }
-            let masked = if has(&self.blocked_key_patterns, key) {
+            let masked = if matches_any(&self.blocked_key_patterns, key) {
                 self.mask.mask_all(&text)
             } else {
                 self.masked(&text, |text| {
@@ -196,6 +200,7 @@ impl RedactionRules {
             report.masked.record(key);
             Some(Encoded::from(&*masked))
         });
+
         report.write_summary(list, ATTRIBUTES);
     }
 
@@ -217,9 +222,9 @@ impl RedactionRules {
     /// itself.
     fn value(&self, path: &str, value: &[u8], report: &mut RedactionReport) -> Option<Vec<u8>> {
         match AttributeValue::new(value) {
-            AttributeValue::Map(_) => rewrite(value, MAP, |pair| {
+            AttributeValue::Map(_) => rewrite_elements(value, MAP, |pair| {
                 let Attribute { key, value } = Attribute::new(pair);
-                let path = join(path, key);
+                let path = join_path(path, key);
                 if self.ignores(key) {
                     report.ignored.record(&path);
                     return ElementOutcome::Kept;
@@ -228,9 +233,10 @@ impl RedactionRules {
                     report.removed.record(&path);
                     return ElementOutcome::Removed;
                 }
-                let changed = if has(&self.blocked_key_patterns, key) {
+
+                let changed = if matches_any(&self.blocked_key_patterns, key) {
                     report.masked.record(&path);
-                    Some(text(
+                    Some(encode_text(
                         &self.mask.mask_all(value.as_str().unwrap_or_default()),
                     ))
                 } else {
@@ -246,11 +252,11 @@ impl RedactionRules {
                 })
             }),
             AttributeValue::Array(_) => {
-                let mut place = 0;
-                rewrite(value, LIST, |element| {
-                    let subscript = format!("[{place}]");
-                    let path = join(path, &subscript);
-                    place += 1;
+                let mut index = 0;
+                rewrite_elements(value, LIST, |element| {
+                    let subscript = format!("[{index}]");
+                    let path = join_path(path, &subscript);
+                    index += 1;
                     let changed = self.value(&path, element, report);
                     changed.map_or(ElementOutcome::Kept, ElementOutcome::Changed)
                 })
@@ -258,7 +264,7 @@ impl RedactionRules {
             value => {
                 let shown = value.to_text();
                 let is_body = path.is_empty();
-                if has(&self.allowed_values, &shown) {
+                if matches_any(&self.allowed_values, &shown) {
                     if !is_body {
                         report.allowed.record(path);
                     }
@@ -266,7 +272,7 @@ impl RedactionRules {
                 }
                 let masked = self.masked(&shown, |text| self.sanitizers.body(text))?;
                 report.masked.record(if is_body { "body" } else { path });
-                Some(text(&masked))
+                Some(encode_text(&masked))
             }
         }
     }
@@ -277,7 +283,7 @@ impl RedactionRules {
     }
 
     fn ignores(&self, key: &str) -> bool {
-        self.ignored_keys.contains(key) || has(&self.ignored_key_patterns, key)
+        self.ignored_keys.contains(key) || matches_any(&self.ignored_key_patterns, key)
     }
 
     /// Masks and sanitizes a string. Returns `None` if it does not change.
@@ -297,11 +303,11 @@ impl RedactionRules {
     }
 }
 
-fn has(patterns: &[Regex], text: &str) -> bool {
+fn matches_any(patterns: &[Regex], text: &str) -> bool {
     patterns.iter().any(|pattern| pattern.is_match(text))
 }
 
-fn join<'p>(path: &str, part: &'p str) -> Cow<'p, str> {
+fn join_path<'p>(path: &str, part: &'p str) -> Cow<'p, str> {
     match path {
         "" => part.into(),
         path => [path, part].join(".").into(),
@@ -309,14 +315,14 @@ fn join<'p>(path: &str, part: &'p str) -> Cow<'p, str> {
 }
 
 /// Encodes a string as an `AnyValue`.
-fn text(text: &str) -> Vec<u8> {
+fn encode_text(text: &str) -> Vec<u8> {
     let mut value = Vec::new();
     write::bytes(&mut value, 1, text.as_bytes());
     value
 }
 
 /// Rewrites the elements of the array or map in field `number`. Returns `None` if nothing changes.
-fn rewrite(
+fn rewrite_elements(
     value: &[u8],
     number: u32,
     mut change: impl FnMut(&[u8]) -> ElementOutcome,

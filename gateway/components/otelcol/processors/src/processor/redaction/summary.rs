@@ -94,23 +94,24 @@ impl RedactionReport {
             return;
         }
         let all = [self.removed, self.masked, self.allowed, self.ignored];
-        for ((said_keys, said_count), keys) in names.into_iter().zip(all) {
+        for ((list_attribute, count_attribute), keys) in names.into_iter().zip(all) {
             if keys.count == 0 {
                 continue;
             }
-            if let (Some(said), Some(mut names)) = (said_keys, keys.names) {
-                if let Some(AttributeValue::Text(before)) = list.get(said).map(|it| it.view()) {
+            if let (Some(attribute), Some(mut names)) = (list_attribute, keys.names) {
+                if let Some(AttributeValue::Text(before)) = list.get(attribute).map(|it| it.view())
+                {
                     let before = before.split(',').filter(|name| !name.is_empty());
                     names.extend(before.map(str::to_owned));
                 }
                 names.sort_unstable();
-                list.set(said, names.join(",").as_str().into());
+                list.set(attribute, names.join(",").as_str().into());
             }
-            let before = match list.get(said_count).map(|it| it.view()) {
+            let before = match list.get(count_attribute).map(|it| it.view()) {
                 Some(AttributeValue::Int(before)) => before,
                 _ => 0,
             };
-            list.set(said_count, before.saturating_add(keys.count).into());
+            list.set(count_attribute, before.saturating_add(keys.count).into());
         }
     }
 }

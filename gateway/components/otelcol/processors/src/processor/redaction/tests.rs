@@ -19,29 +19,29 @@ use support::testing::decode;
 
 use super::*;
 
-fn rules(arguments: &str) -> Result<RedactionRules, String> {
+fn build_rules(arguments: &str) -> Result<RedactionRules, String> {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}"))?;
     RedactionRules::new(&arguments).map_err(|error| error.to_string())
 }
 
-fn any(value: Value) -> Option<AnyValue> {
+fn some_value(value: Value) -> Option<AnyValue> {
     Some(AnyValue { value: Some(value) })
 }
 
-fn pair(key: &str, value: Value) -> KeyValue {
+fn typed_attribute(key: &str, value: Value) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
-        value: any(value),
+        value: some_value(value),
         ..KeyValue::default()
     }
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
-    pair(key, Value::StringValue(value.to_owned()))
+fn text_attribute(key: &str, value: &str) -> KeyValue {
+    typed_attribute(key, Value::StringValue(value.to_owned()))
 }
 
 /// Formats attributes as `key=value` pairs.
-fn shown(attributes: &[KeyValue]) -> String {
+fn format_attributes(attributes: &[KeyValue]) -> String {
     let shown = |attribute: &KeyValue| {
         let encoded = attribute.encode_to_vec();
         let Attribute { key, value } = Attribute::new(&encoded);
@@ -51,7 +51,7 @@ fn shown(attributes: &[KeyValue]) -> String {
 }
 
 /// Returns the redacted attributes and body of a log record.
-fn redacted(
+fn redact_record(
     rules: &RedactionRules,
     attributes: Vec<KeyValue>,
     body: Option<AnyValue>,
@@ -78,7 +78,7 @@ fn redacted(
     let record = &request.resource_logs[0].scope_logs[0].log_records[0];
     let body = record.body.clone().unwrap_or_default().encode_to_vec();
     let body = AttributeValue::new(&body).to_text().into_owned();
-    (shown(&record.attributes), body)
+    (format_attributes(&record.attributes), body)
 }
 
 #[test]
@@ -121,13 +121,13 @@ fn attributes_are_removed_and_masked() {
         ),
     ] {
         let attributes = vec![
-            pair("id", Value::IntValue(12)),
-            text("note", "4111 and 4222 bb"),
-            text("token", "abc"),
+            typed_attribute("id", Value::IntValue(12)),
+            text_attribute("note", "4111 and 4222 bb"),
+            text_attribute("token", "abc"),
         ];
-        let rules = rules(arguments).unwrap();
+        let rules = build_rules(arguments).unwrap();
         assert_eq!(
-            redacted(&rules, attributes, None).0,
+            redact_record(&rules, attributes, None).0,
             expected,
             "{arguments}"
         );
@@ -136,7 +136,7 @@ fn attributes_are_removed_and_masked() {
 
 #[test]
 fn nested_bodies_are_redacted() {
-    let rules = rules(
+    let rules = build_rules(
         "allowed_keys = [\"user\", \"list\", \"token\"]
         ignored_keys = [\"safe\"]
         blocked_key_patterns = [\"token\"]
@@ -153,16 +153,17 @@ fn nested_bodies_are_redacted() {
     };
     let map = |values| Value::KvlistValue(KeyValueList { values });
     let user = map(vec![
-        text("token", "t"),
-        text("name", "n"),
-        text("safe", "secret"),
+        text_attribute("token", "t"),
+        text_attribute("name", "n"),
+        text_attribute("safe", "secret"),
     ]);
     let body = map(vec![
-        pair("user", user),
-        pair("list", Value::ArrayValue(list)),
-        text("other", "o"),
+        typed_attribute("user", user),
+        typed_attribute("list", Value::ArrayValue(list)),
+        text_attribute("other", "o"),
     ]);
-    let (attributes, body) = redacted(&rules, Vec::new(), any(body));
+
+    let (attributes, body) = redact_record(&rules, Vec::new(), some_value(body));
     assert_eq!(
         body,
         r#"{"list":["****","open"],"user":{"safe":"secret","token":"****"}}"#
@@ -173,8 +174,9 @@ fn nested_bodies_are_redacted() {
         redaction.body.masked.keys=list.[0],user.token redaction.body.masked.count=2 \
         redaction.body.ignored.count=1"
     );
-    let line = any(Value::StringValue("a secret".to_owned()));
-    let (attributes, body) = redacted(&rules, Vec::new(), line);
+
+    let line = some_value(Value::StringValue("a secret".to_owned()));
+    let (attributes, body) = redact_record(&rules, Vec::new(), line);
     assert_eq!(body, "a ****");
     assert_eq!(
         attributes,
@@ -184,7 +186,7 @@ fn nested_bodies_are_redacted() {
 
 #[test]
 fn summaries_accumulate() {
-    let first = rules("allowed_keys = [\"b\", \"c\"]\nsummary = \"debug\"").unwrap();
+    let first = build_rules("allowed_keys = [\"b\", \"c\"]\nsummary = \"debug\"").unwrap();
     let request = |attributes| ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
             resource: Some(Resource {
@@ -194,12 +196,17 @@ fn summaries_accumulate() {
             ..ResourceSpans::default()
         }],
     };
-    let all = vec![text("a", "1"), text("b", "2"), text("c", "3")];
+
+    let all = vec![
+        text_attribute("a", "1"),
+        text_attribute("b", "2"),
+        text_attribute("c", "3"),
+    ];
     let before = request(all).encode_to_vec();
     let between = first
         .apply(Signal::Traces, &before, &mut protos::Unmetered)
         .unwrap();
-    let second = rules("allowed_keys = [\"c\"]\nsummary = \"debug\"").unwrap();
+    let second = build_rules("allowed_keys = [\"c\"]\nsummary = \"debug\"").unwrap();
     let after = second
         .apply(Signal::Traces, &between, &mut protos::Unmetered)
         .unwrap();
@@ -210,7 +217,7 @@ fn summaries_accumulate() {
         .unwrap()
         .attributes;
     assert_eq!(
-        shown(attributes),
+        format_attributes(attributes),
         "c=3 redaction.redacted.keys=a,b redaction.redacted.count=2"
     );
     assert_eq!(
@@ -225,7 +232,7 @@ fn summaries_accumulate() {
 
 #[test]
 fn all_parts_of_a_span_are_redacted() {
-    let secret = || vec![text("secret", "s")];
+    let secret = || vec![text_attribute("secret", "s")];
     let request = ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
             resource: Some(Resource {
@@ -254,6 +261,7 @@ fn all_parts_of_a_span_are_redacted() {
             ..ResourceSpans::default()
         }],
     };
+
     let encoded = request.encode_to_vec();
     // The same request with the resource encoded after its spans.
     let resource = Fields::new(&encoded).next().unwrap().value.bytes().unwrap();
@@ -261,8 +269,9 @@ fn all_parts_of_a_span_are_redacted() {
     fields.reverse();
     let mut turned = Vec::new();
     protos::write::bytes(&mut turned, 1, &fields.concat());
+
     for body in [encoded.clone(), turned] {
-        let after = rules("")
+        let after = build_rules("")
             .unwrap()
             .apply(Signal::Traces, &body, &mut protos::Unmetered)
             .unwrap();
@@ -277,13 +286,18 @@ fn all_parts_of_a_span_are_redacted() {
 }
 
 /// Returns the sanitized name and attributes of a span.
-fn sanitized(rules: &RedactionRules, name: &str, kind: i32, attributes: &[(&str, &str)]) -> String {
+fn sanitize_span(
+    rules: &RedactionRules,
+    name: &str,
+    kind: i32,
+    attributes: &[(&str, &str)],
+) -> String {
     let span = Span {
         name: name.to_owned(),
         kind,
         attributes: attributes
             .iter()
-            .map(|(key, value)| text(key, value))
+            .map(|(key, value)| text_attribute(key, value))
             .collect(),
         ..Span::default()
     };
@@ -302,12 +316,12 @@ fn sanitized(rules: &RedactionRules, name: &str, kind: i32, attributes: &[(&str,
         .unwrap_or(before);
     let request = ExportTraceServiceRequest::decode(&after[..]).unwrap();
     let span = &request.resource_spans[0].scope_spans[0].spans[0];
-    format!("{} | {}", span.name, shown(&span.attributes))
+    format!("{} | {}", span.name, format_attributes(&span.attributes))
 }
 
 #[test]
 fn urls_and_statements_are_sanitized() {
-    let rules = rules(
+    let rules = build_rules(
         "allow_all_keys = true
         allowed_values = [\"^keep\"]
         url_sanitizer {
@@ -329,6 +343,7 @@ fn urls_and_statements_are_sanitized() {
     let internal = 1;
     let server = 2;
     let client = 3;
+
     for (name, kind, attributes, expected) in [
         (
             "GET /users/12",
@@ -373,10 +388,11 @@ fn urls_and_statements_are_sanitized() {
             "select 1 | db.system=mongodb query=select 1",
         ),
     ] {
-        assert_eq!(sanitized(&rules, name, kind, attributes), expected);
+        assert_eq!(sanitize_span(&rules, name, kind, attributes), expected);
     }
-    let line = any(Value::StringValue("SET user:1 john".to_owned()));
-    assert_eq!(redacted(&rules, Vec::new(), line).1, "SET user:? ?");
+
+    let line = some_value(Value::StringValue("SET user:1 john".to_owned()));
+    assert_eq!(redact_record(&rules, Vec::new(), line).1, "SET user:? ?");
 }
 
 #[test]
@@ -394,7 +410,7 @@ fn invalid_arguments_are_rejected() {
         ("blocked_values = [\"(\"]", "blocked_values is invalid"),
         ("summary = \"loud\"", "debug"),
     ] {
-        let wrong = rules(arguments).unwrap_err();
-        assert!(wrong.contains(expected), "{arguments}: {wrong}");
+        let error = build_rules(arguments).unwrap_err();
+        assert!(error.contains(expected), "{arguments}: {error}");
     }
 }

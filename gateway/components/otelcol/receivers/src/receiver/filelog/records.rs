@@ -75,6 +75,7 @@ impl PendingRecords {
         let settings = files.settings.clone();
         let input = files.inputs.lock().get(path).cloned();
         let (pipeline, metadata) = input.map(|it| (it.pipeline, it.metadata)).unzip();
+
         Self {
             pipeline: pipeline
                 .flatten()
@@ -106,28 +107,30 @@ impl PendingRecords {
 
     /// Re-reads the file up to the stored offset, to restore the header attributes and the record
     /// number.
-    fn catch_up(&mut self, place: ReadPosition) {
+    fn catch_up(&mut self, position: ReadPosition) {
         let counts = self.settings.about.include_file_record_number;
-        if place.offset == 0 || !(counts || self.is_header) {
+        if position.offset == 0 || !(counts || self.is_header) {
             return;
         }
-        let Some(path) = path_of(&self.path, place.file) else {
+        let Some(path) = path_of(&self.path, position.file) else {
             return;
         };
-        let known = Arc::new(FileRegistry::default());
-        let mut log = Tailer::new(
+
+        let registry = Arc::new(FileRegistry::default());
+        let mut tailer = Tailer::new(
             Arc::new(HostFileSystem),
-            known,
+            registry,
             self.options,
             path.as_ref(),
             TailStart::Beginning,
         );
         let now = clock::nanoseconds();
-        log.poll(now);
+        tailer.poll(now);
         loop {
-            let lines = log.read(now);
-            let is_done =
-                |line: &TailedLine| line.end.file != place.file || line.end.offset > place.offset;
+            let lines = tailer.read(now);
+            let is_done = |line: &TailedLine| {
+                line.end.file != position.file || line.end.offset > position.offset
+            };
             if lines.is_empty() || lines.first().is_some_and(is_done) {
                 break;
             }
@@ -138,6 +141,7 @@ impl PendingRecords {
                 break;
             }
         }
+
         // The offset is at an entry boundary, so the remainder is a complete entry.
         self.flush_splitter();
         self.splitter = EntrySplitter::default();
@@ -320,8 +324,8 @@ impl LineForwarder for PendingRecords {
     fn prepare(&mut self) {
         self.attributes = self.settings.about.for_path(&self.path);
         self.initial_maps = None;
-        if let Some(place) = FilePositions::at(&self.position) {
-            self.catch_up(place);
+        if let Some(position) = FilePositions::at(&self.position) {
+            self.catch_up(position);
         }
     }
 
@@ -385,12 +389,12 @@ impl LineForwarder for PendingRecords {
         self.offer().await;
     }
 
-    fn reached_end(&mut self, place: &ReadPosition, bytes: u64) {
-        if !self.settings.deletes || place.offset < bytes || bytes == 0 {
+    fn reached_end(&mut self, position: &ReadPosition, bytes: u64) {
+        if !self.settings.deletes || position.offset < bytes || bytes == 0 {
             return;
         }
         let path = Path::new(&*self.path);
-        let is_it = |stat: tail::FileStat| stat.id == place.file && stat.size == bytes;
+        let is_it = |stat: tail::FileStat| stat.id == position.file && stat.size == bytes;
         if HostFileSystem.stat(path).is_ok_and(is_it)
             && let Err(error) = std::fs::remove_file(path)
         {

@@ -231,6 +231,7 @@ impl PodReceivers {
                 drain.clone(),
             )));
         }
+
         match request.receiver.kind.as_str() {
             "httpcheck" | "http_check" => self.scraper::<HttpChecker>(request, ctx),
             "nginx" => self.scraper::<NginxScraper>(request, ctx),

@@ -153,6 +153,7 @@ fn parse_distribution(distribution: &Value) -> Option<PointValue> {
             .collect(),
         _ => return None,
     };
+
     let mut buckets = Vec::new();
     let mut cumulative = 0.0;
     for (index, bound) in bounds.into_iter().enumerate() {

@@ -74,6 +74,7 @@ impl FileSelector {
         let wake = Arc::new(Notify::new());
         let mut task = JoinSet::new();
         task.spawn(poller.run(sender, wake.clone()));
+
         let operators = operators
             .iter()
             .map(|it| json(&syntax::Value::Object(it.clone())));

@@ -31,6 +31,7 @@ pub(super) fn read_registry(
         warn_empty(path);
         Vec::new()
     };
+
     for (key, state) in &states {
         match key.strip_prefix("filestream::") {
             // Filebeat marks the state of a removed file this way.
@@ -89,6 +90,7 @@ fn replay_operations(
             .and_then(|name| name.strip_suffix(".json")?.parse().ok());
         checkpoint = checkpoint.max(number);
     }
+
     let mut states: HashMap<String, Value> = HashMap::new();
     if let Some(number) = checkpoint {
         states.extend(read_array(
@@ -96,6 +98,7 @@ fn replay_operations(
             positions,
         )?);
     }
+
     let log = positions.read_file(&directory.join("log.json"))?;
     let mut values = Deserializer::from_slice(&log).into_iter::<Value>();
     while let (Some(Ok(operation)), Some(Ok(data))) = (values.next(), values.next()) {
